@@ -182,6 +182,8 @@ pub struct FenceDaemon {
     pub quorum_grace: Span,
     /// Whether a host that only its BMC can fence is reported as unprotected.
     pub bmc_only: BmcOnly,
+    /// Whether a method counts whose agent succeeds although the host may be running.
+    pub unproven_fencing: UnprovenFencing,
     /// Which of two separated hosts survives.
     pub survivor: Survivor,
     /// How long the other host waits before it switches that one off.
@@ -219,6 +221,19 @@ pub enum BmcOnly {
     Warn,
     /// Nothing, because the administrator has accepted the risk.
     Accept,
+}
+
+/// What the success of an agent such as `fence_sbd` is worth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UnprovenFencing {
+    /// It counts unless the host has an armed watchdog, and there is an alarm.
+    #[default]
+    Warn,
+    /// It counts, because the administrator has accepted the risk.
+    Accept,
+    /// It never counts.
+    Refuse,
 }
 
 /// A set of members that a service prefers or is restricted to.

@@ -245,6 +245,9 @@ pub enum What {
     DevicesChecked {
         /// What is wrong.
         problems: Vec<DeviceProblem>,
+        /// Set if all devices of this version of the configuration were asked.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        version: Option<u64>,
     },
     /// The end of an attempt to fence a host or to switch it on again.
     FenceOutcome {

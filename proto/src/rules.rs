@@ -243,6 +243,8 @@ rules! {
         FalseProofsAreRemembered,
         /// A lost host could be removed with its services while it was in the ring, and a removal by command left them without a host.
         RemovalsAreChecked,
+        /// Reports about fence devices named no port, and "off" counted from an outlet that had never said "on".
+        NewOutletsAreVerified,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

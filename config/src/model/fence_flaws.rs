@@ -122,6 +122,15 @@ impl Cluster {
         method.devices.iter().flat_map(|used| self.outlets(node, used)).collect()
     }
 
+    /// The device of a method that succeeds although the host may be running, unless another device of the method is a proof.
+    #[must_use]
+    pub fn unproven_device(&self, method: &Method) -> Option<&FenceDevice> {
+        let devices = || method.devices.iter().filter_map(|used| self.fence_devices.get(&used.fence_device));
+        let has_proof =
+            devices().any(|device| !device.known().unconfirmed && device.effect() != FenceEffect::Condition);
+        devices().find(|device| device.known().unconfirmed && !has_proof)
+    }
+
     /// Whether a method switches a machine off, and not only its storage.
     #[must_use]
     pub fn cuts_power(&self, node: &Node, method: &Method) -> bool {

@@ -6,7 +6,7 @@
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
 use crate::limits::parse_xml;
-use crate::model::{Cluster, FenceDevice, FenceEffect, KnownAgent, Node, ReservationKey};
+use crate::model::{Cluster, FenceEffect, Node, ReservationKey};
 use crate::reading::Reading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -88,13 +88,7 @@ impl Reading {
                 findings.once(place(node, &device.name), risk.to_owned()).help(help);
             }
             for method in &node.methods {
-                let devices = || method.devices.iter().filter_map(|used| cluster.fence_devices.get(&used.fence_device));
-                let is_unconfirmed = |device: &&FenceDevice| KnownAgent::named(&device.agent).unconfirmed;
-                let has_proof =
-                    devices().any(|device| !is_unconfirmed(&device) && device.effect() != FenceEffect::Condition);
-                if let Some(device) = devices().find(is_unconfirmed)
-                    && !has_proof
-                {
+                if let Some(device) = cluster.unproven_device(method) {
                     findings
                         .once(
                             place(node, &device.name),

@@ -142,6 +142,9 @@ rows! { FenceDaemon {
     /// With `accept`, a host is not reported as unprotected merely because
     /// [its BMC does not cover a loss of power](fencing.md#a-bmc-loses-power-with-its-host).
     "bmc_only" new: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
+    /// What the success of [an agent that proves nothing](fence-devices.md#agents-that-prove-nothing) is worth. With `warn` it counts
+    /// unless the host has a watchdog, and there is an alarm. With `accept` it always counts, and with `refuse` never.
+    "unproven_fencing" new: OldWords(&["warn", "accept", "refuse"], "write warn, accept or refuse") => unproven_fencing;
     /// Which of two separated hosts survives: `auto`, the name of a node, or `none`. Without it, `auto` applies unless a fence
     /// device has a `delay`. See [two hosts](two-hosts.md).
     "survivor" new: Text;

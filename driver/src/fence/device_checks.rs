@@ -84,8 +84,8 @@ impl DeviceChecks {
     fn step(&mut self, context: &mut AttemptContext<'_>) {
         let Some(order) = &self.order else { return };
         if let Some(result) = self.result.take() {
-            // While an older protocol is in force, the state gets no faults.
-            let plain = |problem: &DeviceProblem| DeviceProblem { fault: None, ..problem.clone() };
+            // While an older protocol is in force, the state gets no faults and ports.
+            let plain = |problem: &DeviceProblem| DeviceProblem { fault: None, port: None, ..problem.clone() };
             let known =
                 order.reported.as_ref().is_some_and(|known| known.iter().map(plain).eq(result.iter().map(plain)));
             let pause = if result.is_empty() { AGAIN_AFTER_SUCCESS } else { AGAIN_AFTER_PROBLEM };
@@ -93,7 +93,10 @@ impl DeviceChecks {
             if known {
                 self.hurry_after_return(context.now);
             } else {
-                context.out.push(FenceAction::Report(What::DevicesChecked { problems: result.clone() }));
+                context.out.push(FenceAction::Report(What::DevicesChecked {
+                    problems: result.clone(),
+                    version: Some(order.version),
+                }));
                 self.result = Some(result);
             }
             return;
@@ -166,8 +169,14 @@ impl DeviceChecks {
         self.next_at = context.now;
         let Some(target) = self.left.pop_front() else { return };
         if let Some((says_off, fault, reason)) = problem {
+            let earlier = self.order.iter().flat_map(|order| &order.targets).take_while(|other| **other != target);
+            let port = earlier
+                .filter(|it| it.node == target.node && it.fence_device == target.fence_device)
+                .count()
+                .try_into()
+                .ok();
             let (device, off_during) = (target.fence_device.name, if says_off { off_during } else { None });
-            self.found.push(DeviceProblem { node: target.node, device, says_off, off_during, fault, reason });
+            self.found.push(DeviceProblem { node: target.node, device, port, says_off, off_during, fault, reason });
         }
         if self.left.is_empty() {
             let absent = self.found.iter().filter(|it| it.says_off && it.off_during.is_none());
@@ -187,7 +196,7 @@ impl DeviceChecks {
         let problems: Vec<_> = self.found.iter().chain(older).cloned().collect();
         let of_members = |all: &[DeviceProblem]| all.iter().filter(|it| it.off_during.is_some()).count();
         if of_members(&problems) > of_members(known) {
-            context.out.push(FenceAction::Report(What::DevicesChecked { problems }));
+            context.out.push(FenceAction::Report(What::DevicesChecked { problems, version: None }));
         }
     }
 }

@@ -37,6 +37,10 @@ enum DeviceError {
     None,
     #[error("there is no fencedevice of this name in cluster.conf")]
     NotConfigured,
+    #[error(
+        "it says that the host is off, but it has not said \"on\" since it was changed, so it may belong to another machine"
+    )]
+    NeverOn,
     #[error(transparent)]
     Input(#[from] InputError),
     #[error(
@@ -118,6 +122,10 @@ impl FenceAttempt {
             // All devices that switch the victim off have succeeded. The rest only switch it on, which is the second
             // half of a power cycle. A method without a device that switches off proves nothing.
             if left.iter().all(only_on) && !done.iter().all(only_on) {
+                if self.is_unverified() && (self.work.only_ask || !self.method.switched_off) {
+                    self.method_failed("", &DeviceError::NeverOn);
+                    continue;
+                }
                 if self.work.checks.in_ring && !self.power_devices().is_empty() {
                     self.stage =
                         Some(Stage::WaitsForRing(context.now + Duration::from(self.work.checks.silent_within)));
@@ -146,6 +154,10 @@ impl FenceAttempt {
                 Err(error) => self.method_failed(&self.device_label(), &error),
             }
         }
+    }
+
+    fn is_unverified(&self) -> bool {
+        self.work.checks.unverified.contains(&self.method.position)
     }
 
     /// Why the current method must switch nothing.
@@ -208,7 +220,8 @@ impl FenceAttempt {
         let fence_device = self.work.devices.get(&device.fence_device).ok_or(DeviceError::NotConfigured)?;
         let arguments = input::arguments(device, fence_device, &self.work.victim_name)?;
         let within = context.settings.time_limit + input::longer_by(device, fence_device);
-        let asks_first = (self.work.may_be_off || self.work.only_ask) && fence_device.known().has_status;
+        let asks_first =
+            (self.work.may_be_off || self.work.only_ask || self.is_unverified()) && fence_device.known().has_status;
         let agent = fence_device.agent.clone();
         Ok(Call { agent, arguments, within, spared: Duration::ZERO, asks_first, is_power_cycle: false })
     }

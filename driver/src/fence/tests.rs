@@ -38,7 +38,7 @@ impl Host {
                 FenceAction::Report(What::FenceOutcome { victim, attempt, outcome }) => {
                     self.reports.push((victim.0, attempt, outcome));
                 }
-                FenceAction::Report(What::DevicesChecked { problems }) => self.devices.push(problems),
+                FenceAction::Report(What::DevicesChecked { problems, .. }) => self.devices.push(problems),
                 FenceAction::Report(What::SignOfLife { sign, .. }) => self.signs.push(sign),
                 FenceAction::Report(other) => panic!("{other:?}"),
                 FenceAction::Tell { text, .. } => self.told.push(text),
@@ -173,6 +173,7 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     let problem = |node, device: &str, says_off: bool, reason: &str| {
         let (device, reason) = (device.to_owned(), reason.to_owned());
         DeviceProblem {
+            port: Some(0),
             node: NodeId(node),
             device,
             says_off,

@@ -50,6 +50,7 @@ impl State {
         alarms.extend(super::trees::alarms(overview));
         alarms.extend(fencing::victim_alarms(self));
         alarms.extend(fencing::watchdog_alarms(overview));
+        alarms.extend(fencing::unproven_alarms(overview));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));
         alarms.extend(hosts::hanging_storage_alarms(self, now));

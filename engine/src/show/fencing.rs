@@ -8,7 +8,7 @@ use crate::state::fencing::awaited::{ALARM_AFTER, Awaited};
 use crate::state::fencing::protection::counts;
 use crate::state::fencing::switch_on_request::power_methods;
 use crate::state::fencing::victim::SwitchOnStage;
-use crate::state::fencing::{Fencing, Victim, faults};
+use crate::state::fencing::{Fencing, Victim, faults, unproven};
 use crate::state::membership::ending::Fate;
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::NodeId;
@@ -172,6 +172,13 @@ pub(super) fn watchdog_alarms(Overview { context, membership, .. }: Overview<'_>
              belay node trust {name}"
         );
         AlarmKind::FenceMethodWrong.alarm(text).on([name])
+    })
+}
+
+pub(super) fn unproven_alarms(Overview { context, membership, .. }: Overview<'_>) -> impl Iterator<Item = Alarm> {
+    membership.iter().filter_map(|(id, _)| {
+        let (risk, name) = (unproven::risk(context, membership, id)?, context.node_name(id));
+        Some(AlarmKind::FencingUnproven.alarm(format!("{name} is not protected: {risk}")).on([name]))
     })
 }
 

@@ -192,7 +192,8 @@ impl State {
                 self.apply_carried(entry.from, vm, *epoch, *part, carried.as_ref());
             }
             What::PutBack { vm, epoch, trouble } => self.apply_put_back(entry.from, vm, *epoch, trouble.as_ref()),
-            What::DevicesChecked { problems } => {
+            What::DevicesChecked { problems, version } => {
+                self.fencing.verify_outlets(&self.context, entry.from, problems, *version);
                 fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems);
                 fencing::false_off::note(&mut self.fencing, &self.context, &self.membership, problems);
             }

@@ -121,6 +121,8 @@ pub struct FenceWork {
 pub struct FenceChecks {
     /// The victim still has time to return, so the member may read its devices but must not switch them yet.
     pub only_reads: bool,
+    /// The positions of the methods that prove nothing by finding the victim off, because they have never said "on".
+    pub unverified: BTreeSet<usize>,
     /// Why methods must not be used, by their positions.
     pub refused: BTreeMap<usize, String>,
     /// Those of them whose devices may be asked all the same. "Off" is a proof then.

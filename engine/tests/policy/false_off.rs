@@ -18,14 +18,15 @@ fn is_barred(ports: usize, asked: fn(Presence) -> Option<Presence>) -> bool {
     let order = cluster.state.assignments(ONE, cluster.state.index()).devices.unwrap();
     assert_eq!(order.targets.len(), 2);
     let (device, off_during) = ("pdu".to_owned(), asked(order.members[&TWO]));
-    let problem = DeviceProblem { node: TWO, device, says_off: true, off_during, fault: None, reason: String::new() };
-    cluster.apply(ONE, What::DevicesChecked { problems: vec![problem; ports] });
+    let problem =
+        DeviceProblem { port: None, node: TWO, device, says_off: true, off_during, fault: None, reason: String::new() };
+    cluster.apply(ONE, What::DevicesChecked { version: None, problems: vec![problem; ports] });
     // The administrator corrects only one port, and the other machine is switched on.
     cluster.apply(
         ONE,
         What::Config { text: TWO_SUPPLIES.replace("version='2'", "version='3'").replace("port='2'", "port='7'") },
     );
-    cluster.apply(ONE, What::DevicesChecked { problems: Vec::new() });
+    cluster.apply(ONE, What::DevicesChecked { version: None, problems: Vec::new() });
     cluster.state.alarms().iter().any(|alarm| alarm.is(AlarmKind::FenceMethodWrong))
 }
 

@@ -203,6 +203,9 @@ Host {
          `belay maintenance node2` ends the alarm."
     FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
         "The method belongs to another machine, or to none. [Correct it](fence-devices.md#wrong-cables), then test it."
+    FencingUnproven "fencing-unproven" "A fence agent cannot prove that its host is off" []
+        "[Such an agent](fence-devices.md#agents-that-prove-nothing) reports success even if the host keeps running. Use the watchdog or a \
+         power switch, or accept the risk with `unproven_fencing`."
     FenceDeviceFails "fence-device-fails" "A fence device does not work" ["belay why HOST"]
         "Correct the device before the host fails: its address, password or cable, or \
          [an outlet that two hosts have](fence-devices.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."

@@ -11,6 +11,9 @@ pub struct DeviceProblem {
     pub node: NodeId,
     /// The device.
     pub device: String,
+    /// Which of the host's ports on that device, from 0 in the order of the configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u32>,
     /// The device answers, and says that the host is off.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub says_off: bool,

@@ -15,7 +15,7 @@ crate::since! {
             Unresponsive { kind, boot, running, reason }, Store { trouble }, CorosyncFile(file),
             CorosyncRead { text, trouble }, Facts { kind, host, domains }, Delays(delays),
             StorageHangs { kind, domains; V0_4: other_files }, FoundDefinition { vm, version, text }, Checked { round, found },
-            DevicesChecked { problems }, FenceOutcome { victim, attempt, outcome },
+            DevicesChecked { problems; V0_4: version }, FenceOutcome { victim, attempt, outcome },
             SignOfLife { victim, attempt, sign }, Watchdog { asked, timeout }, WasReset { reason }, Leave { how },
             RingRuns, Silent { node, incarnation }, Tick;
         LOCAL_STATE: Disks { vm, disks }, Carried { vm, epoch, part, carried }, PutBack { vm, epoch, trouble };
@@ -46,7 +46,7 @@ crate::since! {
         V0_4: DiskLock(news);
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
-    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; }
+    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; }
     struct Presence { V0_3: since, version; }
     enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
     enum FenceOutcome {

@@ -3,6 +3,7 @@
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::State;
+use crate::state::fencing::unproven;
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_config::model::Method;
 use belay_proto::{NodeId, Rule, Span, Timestamp};
@@ -35,7 +36,10 @@ pub(crate) enum NoGain {
 pub(super) fn survivors(state: &State, id: NodeId) -> Result<Vec<NodeId>, NoGain> {
     let Overview { context, membership, .. } = state.overview();
     let record = membership.get(id).filter(|record| record.standing == Standing::Online).ok_or(NoGain::ShuttingDown)?;
-    let proves = |method: &&Method| !context.has(Rule::BlocklistsFence) || state.blocklist_gap(id, method).is_none();
+    let proves = |method: &&Method| {
+        !context.has(Rule::BlocklistsFence)
+            || state.blocklist_gap(id, method).or_else(|| unproven::refusal(context, membership, id, method)).is_none()
+    };
     let methods =
         &Vec::from_iter(context.host(id).ok_or(NoGain::NoFenceMethod)?.methods.iter().filter(proves).cloned());
     let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method))

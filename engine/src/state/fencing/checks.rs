@@ -26,7 +26,7 @@ impl Fencing {
         let storage = membership.get(id).map(|record| &record.storage);
         let refused = |(at, method): (usize, &Method)| {
             let why = refusal(config, node, victim, storage, method).or_else(|| self.bars(context, id, &method.name));
-            Some((at, why?))
+            Some((at, why.or_else(|| super::unproven::refusal(context, membership, id, method))?))
         };
         let is_readable = |(_, method): &(usize, &Method)| {
             self.may_read(context, membership, id, &method.name) == Some(true)
@@ -34,6 +34,12 @@ impl Fencing {
         };
         FenceChecks {
             only_reads: self.only_reads_until(context, membership, id).is_some(),
+            unverified: methods
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| self.is_unverified(id, it))
+                .map(|(at, _)| at)
+                .collect(),
             readable: methods.iter().enumerate().filter(is_readable).map(|(at, _)| at).collect(),
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),
@@ -111,6 +117,7 @@ impl State {
     pub(in crate::state) fn review_fence_devices(&mut self, new: &Cluster) {
         let Some(old) = self.comparable_config() else { return };
         super::wrong_devices::follow_outlets(&mut self.fencing, &self.context, &old, new);
+        self.fencing.note_new_outlets(&self.context, &self.membership, &old, new);
         super::protection::forget_outdated_tests(&self.context, &mut self.membership, &old, new);
         for (was, node) in old.nodes.values().filter_map(|was| Some((was, new.nodes.get(&was.id)?))) {
             let keys = old.registered_keys(was);

@@ -47,16 +47,25 @@ pub(in crate::state) fn note(
     }
 }
 
+/// Whether a problem names the port that a method of this host uses.
+pub(super) fn is_about(problem: &DeviceProblem, node: &Node, used: &Device) -> bool {
+    let uses = node.methods.iter().flat_map(|method| &method.devices).filter(|it| it.fence_device == used.fence_device);
+    let earlier: BTreeSet<_> = uses.map(port).take_while(|other| *other != port(used)).collect();
+    problem.node == node.id && problem.device == used.fence_device && problem.port == earlier.len().try_into().ok()
+}
+
 fn is_off(config: &Cluster, node: &Node, method: &Method, off: &[&DeviceProblem]) -> bool {
-    // A report names no port.
+    // The reports of earlier releases name no port.
     let are_all_ports_off = |device: &str| {
         let uses = node.methods.iter().flat_map(|method| &method.devices).filter(|used| used.fence_device == device);
-        off.iter().filter(|it| it.device == device).count() >= uses.map(port).collect::<BTreeSet<_>>().len()
+        off.iter().filter(|it| it.device == device && it.port.is_none()).count()
+            >= uses.map(port).collect::<BTreeSet<_>>().len()
     };
     // An agent that proves nothing does not measure the power either.
     let measures =
         |used: &Device| config.fence_devices.get(&used.fence_device).is_some_and(|it| !it.known().unconfirmed);
     let mut supplies =
         method.devices.iter().filter(|used| config.is_power_switch(node, used) && measures(used)).peekable();
-    supplies.peek().is_some() && supplies.all(|used| are_all_ports_off(&used.fence_device))
+    supplies.peek().is_some()
+        && supplies.all(|used| are_all_ports_off(&used.fence_device) || off.iter().any(|it| is_about(it, node, used)))
 }

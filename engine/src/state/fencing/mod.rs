@@ -12,6 +12,7 @@ pub(crate) mod false_off;
 mod false_proofs;
 pub(crate) mod faults;
 mod lost_hosts;
+mod new_outlets;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
@@ -21,6 +22,7 @@ pub(super) mod silence;
 mod switch_on;
 pub(crate) mod switch_on_request;
 mod unfencing;
+pub(crate) mod unproven;
 pub mod victim;
 pub mod watchdog;
 mod wrong_devices;
@@ -42,7 +44,7 @@ use belay_proto::{NodeId, RequestId, Span, Timestamp};
 use on_request::FenceRequest;
 use proof::FencedProof;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 pub use switch_on::SWITCH_ON_ATTEMPTS;
 pub(crate) use switch_on::devices as switch_on_devices;
 use victim::SwitchOn;
@@ -71,6 +73,9 @@ pub(crate) struct Fencing {
     awaited: BTreeMap<RequestId, Awaited>,
     #[serde(default, skip_serializing_if = "WrongDevices::is_empty")]
     wrong_devices: WrongDevices,
+    /// The hosts and names of the methods that have not said "on" since their outlets changed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    unverified: BTreeSet<(NodeId, String)>,
 }
 
 impl Fencing {
@@ -462,5 +467,5 @@ fn methods_words(context: &Context, membership: &Membership, node: NodeId) -> St
 }
 
 belay_proto::since! {
-    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; }
+    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; V0_4: unverified; }
 }

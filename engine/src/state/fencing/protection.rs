@@ -53,6 +53,9 @@ impl State {
                     .to_owned(),
             );
         }
+        if let Some(risk) = super::unproven::risk(overview.context, overview.membership, node) {
+            return Some(risk);
+        }
         if methods.iter().all(|method| needs_crash(overview.context, config, method)) {
             return Some("fence_kdump proves only a crash of its kernel: add a method that cuts its power".to_owned());
         }

@@ -68,6 +68,9 @@ impl Fencing {
             }
         };
         context.note(node_event(happened, node, text), victim.cause);
+        if let SignOfLife::PoweredOn { device } = sign {
+            self.verify_device(context, node, device);
+        }
     }
 }
 

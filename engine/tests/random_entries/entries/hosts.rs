@@ -90,9 +90,17 @@ impl EntryGenerator<'_, '_> {
         }
         let problem = |_| {
             let (node, says_off, reason) = (self.node(), self.dice.once_in(2), self.text());
-            DeviceProblem { node, device: "bmc1".to_owned(), says_off, off_during: None, fault: None, reason }
+            DeviceProblem {
+                port: None,
+                node,
+                device: "bmc1".to_owned(),
+                says_off,
+                off_during: None,
+                fault: None,
+                reason,
+            }
         };
-        What::DevicesChecked { problems: (0..2).map(problem).collect() }
+        What::DevicesChecked { version: None, problems: (0..2).map(problem).collect() }
     }
 
     pub(super) fn checked(&mut self) -> What {
