@@ -245,6 +245,10 @@ rules! {
         RemovalsAreChecked,
         /// Reports about fence devices named no port, and "off" counted from an outlet that had never said "on".
         NewOutletsAreVerified,
+        /// With `two_node`, a copy was adopted although the host that was to start the VM had not said yet whether it had done so.
+        HeldStartsAskTheirOwner,
+        /// A fencing that did not take place always said that the host was back, and never that a fence agent might still act.
+        AvertedFencingSaysWhy,
         /// A patch run went on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.

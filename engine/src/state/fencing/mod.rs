@@ -209,9 +209,10 @@ impl Fencing {
     }
 
     /// A victim returned before it was fenced. Returns whether an attempt had begun.
-    pub(super) fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId) -> bool {
+    pub(super) fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId, was_away: bool) -> bool {
         let Some(victim) = self.victims.remove(&node) else { return false };
-        let text = format!("fencing of {} is averted: it is back", context.node_name(node));
+        let why = if was_away { "it is back" } else { "it stays a member after the failed attempt" };
+        let text = format!("fencing of {} is averted: {why}", context.node_name(node));
         context.note(node_event(EventName::FencingAverted, node, text), Some(cause));
         self.attempts(node) >= victim.first_attempt
     }

@@ -181,6 +181,10 @@ impl State {
                 (Code::Failure, text)
             }
             FenceEnd::HitOthers(lost) => (Code::Failure, self.hit_another_host(node, &lost)),
+            FenceEnd::CameBack if self.context.has(Rule::AvertedFencingSaysWhy) => (
+                Code::Again,
+                format!("{name} came back before it was fenced; it may still go off if a fence agent had just begun"),
+            ),
             FenceEnd::CameBack => (Code::Again, format!("{name} came back before it was fenced")),
         };
         let (happened, what) = match asked.request {

@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::journal::node_event;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{Code, NodeId, RequestId};
+use belay_proto::{Code, NodeId, RequestId, Rule};
 
 impl State {
     /// A member reports how it unfenced itself. Returns whether the report was about that.
@@ -21,7 +21,10 @@ impl State {
     /// A host that was to be fenced is back.
     pub(in crate::state) fn avert_fencing(&mut self, node: NodeId, event: EventId) {
         super::wrong_devices::note_not_hit(&mut self.fencing, &self.membership, node);
-        if self.fencing.cancel(&mut self.context, node, event) {
+        // A host that has given up counts as lost until its next entry, although it was never away.
+        let has_stayed = self.context.has(Rule::AvertedFencingSaysWhy)
+            && self.membership.get(node).is_some_and(|it| it.spared_until > Some(self.context.time));
+        if self.fencing.cancel(&mut self.context, node, event, !has_stayed) {
             self.membership.doubt_storage(&mut self.context, node);
             self.membership.delay_unfencing(&self.context, node);
         }

@@ -66,7 +66,7 @@ impl ManagedService<'_> {
             }
             Phase::Started { .. } => self.note_extra_copy(from, ExtraCopy::AskingOwner, BESIDES_OWNER),
             // An old state ordered this start, which waits for this host's answer.
-            Phase::Starting { owner } if self.record.suspects.remove(&from) && !self.has_listed_it(owner) => {
+            Phase::Starting { owner } if self.record.suspects.remove(&from) && !self.may_have_started_it(owner) => {
                 self.adopt(from);
             }
             Phase::Starting { .. } if !self.record.frozen && self.start_yields() => {
@@ -104,9 +104,12 @@ impl ManagedService<'_> {
         self.adopt(other);
     }
 
-    /// Whether a host has listed the service since it came into the view.
-    fn has_listed_it(&self, node: NodeId) -> bool {
-        self.membership.get(node).is_some_and(|node| node.has_reported() && node.running.contains(self.name))
+    /// Whether a host has listed the service since it came into the view, or has listed nothing yet.
+    fn may_have_started_it(&self, node: NodeId) -> bool {
+        let asks = self.context.has(Rule::HeldStartsAskTheirOwner) && self.start_yields();
+        self.membership
+            .get(node)
+            .is_some_and(|node| if node.has_reported() { node.running.contains(self.name) } else { asks })
     }
 
     /// The owner runs the service although Belay believed it gone: an administrator or libvirt started it again.
