@@ -161,11 +161,11 @@ impl Node {
         chores.lease.guide_watchdog(replica, step);
         storage::give_up_if_told(replica, step);
         chores.power_off.obey(replica, step);
-        chores.leaving.advance(replica, step, &mut chores.drivers);
+        chores.leaving.advance(replica, step, &mut chores.drivers, chores.ring_stop.has_begun());
         if chores.leaving.has_left() {
             replica.stop_voting();
         }
-        chores.ring_stop.advance(replica, step, chores.leaving.has_begun());
+        chores.ring_stop.advance(replica, step, &chores.leaving);
 
         // What the other members hear regularly.
         replica.acknowledge_from_memory(step);

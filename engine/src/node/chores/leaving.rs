@@ -60,12 +60,17 @@ impl Leaving {
         self.how.is_some()
     }
 
+    /// Whether only the daemon is leaving. That announcement also covers a stop of corosync.
+    pub(super) fn keeps_services(&self) -> bool {
+        self.how.is_some_and(Departure::keeps_services)
+    }
+
     pub(crate) fn has_left(&self) -> bool {
         self.left
     }
 
     /// Announces that this host leaves, waits for its VMs if they are to be stopped, and leaves.
-    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, drivers: &mut Drivers) {
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, drivers: &mut Drivers, ring_stops: bool) {
         let (Some(how), false) = (self.how, self.left) else { return };
         let now = step.now;
         // A ring that stands still keeps its quorum, but decides nothing.
@@ -91,10 +96,12 @@ impl Leaving {
         let known = |(since, entry)| {
             known_to_all && replica.is_committed(entry) || now.ms_since(since) > LEAVE_UNHEARD_AFTER_MS
         };
+        // This announcement would replace the one that corosync stops, and the others would take that stop for the loss of the host.
+        let must_wait = ring_stops && !how.keeps_services();
         if alone || self.may_leave.is_some_and(known) {
             self.left = true;
             step.push(Action::LeaveRing);
-        } else if replica.quorate() && !announced && now.mono_ms >= self.announce_due_ms {
+        } else if replica.quorate() && !announced && !must_wait && now.mono_ms >= self.announce_due_ms {
             self.announce_due_ms = now.mono_ms + HEARTBEAT_MS;
             replica.send(step, What::Leave { how });
         }

@@ -5,6 +5,7 @@
 //! corosync is restarted on all hosts at once, the last ones have no quorum for their announcements until the first are
 //! back. The daemon also says when corosync runs again.
 
+use super::leaving::Leaving;
 use crate::node::{Action, Now, Replica, Step};
 use crate::state::membership::record::Standing;
 use belay_proto::entry::{Departure, What};
@@ -35,6 +36,10 @@ impl RingStop {
         self.0 = Some(Stop { since_ms: now.mono_ms, proposed_in: None, announced: None, agreed_ms: None });
     }
 
+    pub(crate) fn has_begun(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub(crate) fn end(&mut self) {
         self.0 = None;
     }
@@ -47,7 +52,7 @@ impl RingStop {
     }
 
     /// Announces that corosync stops, and lets it stop when the other members know of it, or cannot learn of it in time.
-    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, leaving: bool) {
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, leaving: &Leaving) {
         let Some(stop) = &mut self.0 else { return };
         if let Some(agreed) = stop.agreed_ms {
             if step.now.ms_since(agreed) > STOPS_WITHIN_MS {
@@ -58,12 +63,12 @@ impl RingStop {
         let term = replica.state().term();
         let committed = replica.committed();
         let known = replica.quorate() && stop.announced.is_some_and(|(of, index)| of == term && index <= committed);
-        // A daemon that leaves has announced its absence already.
-        let over = leaving || step.now.ms_since(stop.since_ms) > AGREE_WITHIN_MS;
+        // A daemon that has left has announced its absence already.
+        let over = leaving.has_left() || step.now.ms_since(stop.since_ms) > AGREE_WITHIN_MS;
         if known || over {
             stop.agreed_ms = Some(step.now.mono_ms);
             step.push(Action::ReleaseRing);
-        } else if replica.quorate() && stop.proposed_in != Some(term) {
+        } else if !leaving.keeps_services() && replica.quorate() && stop.proposed_in != Some(term) {
             stop.proposed_in = Some(term);
             replica.send(step, What::Leave { how: Departure::RingStops });
         }
