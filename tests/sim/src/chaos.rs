@@ -4,10 +4,12 @@
 //! that need each other far sooner than a little of everything in each run. Each fault and each request has its own
 //! random numbers, named by its position, so that the shrinker can leave one out without changing the others.
 
+pub(crate) mod everyday;
 pub(crate) mod extras;
 pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;
+mod replacement;
 mod requests;
 mod services;
 
@@ -101,7 +103,9 @@ pub(crate) struct Mix {
 impl Mix {
     fn draw(seed: u64, rng: &mut Rng) -> Self {
         let mut kinds = Vec::new();
-        let is_apart = |kind: &Fault| APART.contains(kind) || services::FAULTS.iter().any(|(it, _)| it == kind);
+        let is_apart = |kind: &Fault| {
+            APART.contains(kind) || everyday::FAULTS.contains(kind) || services::FAULTS.iter().any(|(it, _)| it == kind)
+        };
         for kind in Fault::ALL.iter().filter(|kind| !SHUTDOWNS.contains(kind) && !is_apart(kind)) {
             if rng.chance(30) {
                 let weight = rng.range(1, 3);

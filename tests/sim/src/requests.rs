@@ -198,6 +198,7 @@ fn about_modes(request: &Request) -> bool {
                 | ClusterRequest::SwitchOn { .. }
                 | ClusterRequest::AwaitDown { .. }
                 | ClusterRequest::Define { .. }
+                | ClusterRequest::Configure { .. }
                 | ClusterRequest::RevertDefinition { .. }
                 | ClusterRequest::UseDisk { .. }
         ),

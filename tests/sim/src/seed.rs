@@ -1,10 +1,10 @@
 //! Runs one seed: faults for some time, then a world without faults, in which the cluster must converge.
 
-use crate::chaos::Chaos;
 use crate::chaos::extras::Extra;
 use crate::chaos::faults::Fault;
 pub use crate::chaos::lasting::Broken;
 use crate::chaos::lasting::{self, LastingFaults};
+use crate::chaos::{Chaos, everyday};
 use crate::checks::placement::must_wait;
 use crate::checks::released::KNOWN_FAULT;
 use crate::cut::Cut;
@@ -199,6 +199,10 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if extras.contains(&Extra::HangingDisks) {
         chaos.add(Fault::DiskHangs);
     }
+    if extras.contains(&Extra::Everyday) {
+        everyday::FAULTS.into_iter().for_each(|kind| chaos.add(kind));
+    }
+    sim.uses_commands = extras.contains(&Extra::Commands);
     sim.begin_chaos(chaos);
     if extras.contains(&Extra::LateHosts) {
         sim.power_on_some_late(seed);
@@ -240,6 +244,9 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         sim.end_modes();
         let holds = sim.settle(CONVERGES_WITHIN_MS) && sim.stays_converged(STAYS_CONVERGED_MS);
         let has = |extra| Extra::draw(seed, &options.cut).0.contains(&extra);
+        let rng = &mut Rng::new(seed.rotate_left(41));
+        let holds = holds && (!has(Extra::Everyday) || sim.live_an_ordinary_day(rng));
+        let holds = holds && (!has(Extra::Replacement) || sim.replace_a_host(rng));
         if holds && (!has(Extra::Maintenance) || sim.live_with_maintenance()) {
             sim.repeat_an_answered_request();
             if has(Extra::Patch) {

@@ -99,6 +99,8 @@ pub(crate) enum WorldEvent {
     CorosyncUp(NodeId, u32),
     AgentUp(NodeId, u64),
     Rejoin,
+    /// The switch port of a host forwards again.
+    PortUp(NodeId),
     Split(Vec<u32>, Vec<u32>),
     ConfigArrives(NodeId),
     StartByHand(NodeId, String),
@@ -227,6 +229,8 @@ pub struct Sim {
     pub(crate) after_faults: bool,
     /// Administrators upgrade the hosts in this run.
     pub(crate) upgrades: bool,
+    /// They change the configuration with commands.
+    pub(crate) uses_commands: bool,
     /// The newest protocol of the older build.
     pub(crate) older_protocol: belay_proto::Protocol,
     /// The newest protocol of the newer build.
@@ -305,6 +309,7 @@ impl Sim {
             chaos: None,
             after_faults: false,
             upgrades: false,
+            uses_commands: false,
             older_protocol: belay_proto::Protocol::RELEASED,
             newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),

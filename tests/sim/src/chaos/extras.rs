@@ -32,10 +32,16 @@ pub(crate) enum Extra {
     DiskLocks,
     /// A host that loses power takes its BMC along.
     OnboardBmcs,
+    /// Single mounts hang, switches reboot, backups run and libvirt is stopped, both among the other faults and afterwards.
+    Everyday,
+    /// Administrators change the configuration with commands instead of an editor.
+    Commands,
+    /// At last, a host is removed from the cluster and added again.
+    Replacement,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 13] = [
+const EXTRAS: [(Extra, &str, u64); 16] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -49,6 +55,9 @@ const EXTRAS: [(Extra, &str, u64); 13] = [
     (Extra::Patch, "patch", 8),
     (Extra::DiskLocks, "disk_locks", 20),
     (Extra::OnboardBmcs, "onboard_bmcs", 25),
+    (Extra::Everyday, "everyday", 25),
+    (Extra::Commands, "commands", 40),
+    (Extra::Replacement, "replacement", 15),
 ];
 
 impl Extra {

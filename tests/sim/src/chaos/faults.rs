@@ -1,6 +1,6 @@
 //! The kinds of faults, and what each of them does to the world. [`super`] draws which of them a run has.
 
-use crate::chaos::Chaos;
+use crate::chaos::{Chaos, everyday};
 use crate::rng::Rng;
 use crate::shape::service_of;
 use crate::sim::{Sim, SimEvent, WorldEvent};
@@ -109,6 +109,14 @@ faults! {
     AddedByHand,
     /// An administrator changes a service in `cluster.conf`, or moves an address to another one.
     ServiceChanges,
+    /// The mount with the disk or the ISO of one VM hangs on its host.
+    MountHangs,
+    /// The switch reboots, and its ports come up one by one.
+    SwitchReboots,
+    /// A backup of a VM runs for a while.
+    Backup,
+    /// An administrator stops libvirt for some minutes.
+    LibvirtStopped,
 }
 
 impl Sim {
@@ -203,6 +211,7 @@ impl Sim {
                     self.after(long, SimEvent::World(WorldEvent::StartByHand(back, name)));
                 }
             }
+            _ if everyday::FAULTS.contains(&kind) => self.apply_everyday_fault(kind, host, rng),
             Fault::AgentDies => self.agent_dies(host),
             Fault::LibvirtSilent => self.silence_libvirt(host, long / 2),
             Fault::LibvirtRestarts => self.restart_libvirt(host, short / 2),

@@ -74,6 +74,9 @@ impl Sim {
     }
 
     pub(super) fn write_config(&mut self, host: NodeId, rng: &mut Rng) {
+        if self.uses_commands {
+            return self.configure_by_command(host);
+        }
         (self.conf, self.conf_version) = (self.shape.conf(), self.shape.version);
         self.facts.limits_changed();
         self.trace.fault(self.now, &format!("configuration version {} is written on node{host}", self.shape.version));

@@ -19,7 +19,7 @@ impl Sim {
         // The time that counts is when the cluster gave the answer. A client that lost its daemon may hear it much
         // later.
         let given_at = state.and_then(|state| Some(state.answer_to(&id)?.1));
-        let (now, two_node) = (self.now, self.shape.two_node);
+        let (now, is_alone) = (self.now, self.decides_alone(host));
         let newest = self.newest_answers();
         let Some(asked) = self.facts.requests.get_mut(&id) else { return };
         asked.at.retain(|at| *at != host);
@@ -29,6 +29,7 @@ impl Sim {
             return;
         };
         asked.refused = false;
+        asked.answered_alone |= is_alone;
         let forgotten =
             cluster_now.saturating_sub(asked.cluster_time_ms) >= ANSWERS_KEPT_MS || asked.answered_index < newest;
         match &asked.answer {
@@ -36,7 +37,7 @@ impl Sim {
                 (asked.answer, asked.answered_ms) = (Some(verdict), now);
                 asked.answered_index = index;
             }
-            Some(before) if *before != verdict && !two_node && !forgotten => {
+            Some(before) if *before != verdict && !asked.answered_alone && !forgotten => {
                 let what = format!("{id} was answered '{}' and then '{}'", before.code, verdict.code);
                 self.report_violation("S12", what);
             }
@@ -58,16 +59,13 @@ impl Sim {
     /// A quorate member knows every answer that the cluster gave (S5). With two hosts that were quorate apart, one
     /// side's answers are lost on purpose.
     pub(crate) fn check_answers_kept(&mut self, host: NodeId) {
-        if self.shape.two_node {
-            return;
-        }
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         // A member that is behind will still learn of it.
         let newest = self.newest_answers();
         let kept = |asked: &RequestRecord| {
             let recent = state.time().0.saturating_sub(asked.cluster_time_ms) < ANSWERS_KEPT_MS
                 && asked.answered_index >= newest;
-            state.index() >= asked.answered_index && recent
+            state.index() >= asked.answered_index && recent && !asked.answered_alone
         };
         let lost = self.facts.requests.iter().find(|(id, asked)| {
             asked.answer.is_some()

@@ -46,8 +46,7 @@ impl Sim {
 
     /// Work of an older epoch does not begin after work of a newer one (S9).
     fn check_work_epoch(&mut self, host: NodeId, service: &ServiceName, epoch: OwnershipEpoch) {
-        // With `two_node`, each host may be quorate with a history of its own.
-        if self.shape.two_node {
+        if self.decides_alone(host) {
             return;
         }
         let newest = self.facts.epochs.entry(service.clone()).or_default();
@@ -115,10 +114,6 @@ impl Sim {
 
     /// A disabled VM is not started, and a frozen one is not touched (S7).
     fn check_disabled_and_frozen(&mut self, host: NodeId, service: &ServiceName, done: &str, starts: bool) {
-        // With `two_node`, both sides of a split may be right, and one of them loses its requests.
-        if self.shape.two_node {
-            return;
-        }
         let forbidden = match self.facts.settled(service).map(|asked| &asked.request) {
             Some(Request::Service(ServiceRequest::Disable { .. })) => starts,
             Some(Request::Service(ServiceRequest::Freeze { .. })) => true,

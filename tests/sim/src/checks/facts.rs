@@ -3,7 +3,7 @@
 
 use crate::checks::rest::LateCause;
 use crate::shape::{domain_of, service_of};
-use crate::sim::{Host, Sim};
+use crate::sim::{Daemon, Host, Sim};
 use crate::world::hypervisor::Origin;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
@@ -29,6 +29,8 @@ pub(crate) struct RequestRecord {
     pub(crate) answered_ms: u64,
     /// The host refused the request, so the cluster never saw it.
     pub(crate) refused: bool,
+    /// One of two hosts has answered it alone, so the other one may go on without it.
+    pub(crate) answered_alone: bool,
     /// The refusal.
     pub(crate) refusal: Option<Verdict>,
 }
@@ -46,6 +48,7 @@ impl RequestRecord {
             asked_ms: now,
             answered_ms: u64::MAX,
             refused: false,
+            answered_alone: false,
             refusal: None,
         }
     }
@@ -93,6 +96,8 @@ pub(crate) struct Facts {
     pub(crate) restarts_of_trees: BTreeMap<ServiceName, BTreeMap<OwnershipEpoch, Timestamp>>,
     /// A wall clock jumped, so the simulator cannot judge windows in the cluster's time.
     pub(crate) clock_jumped: bool,
+    /// One of two hosts has gone on alone at some time.
+    pub(crate) were_apart: bool,
     /// Checks of VMs end only from then on, which saves time in other runs.
     pub(crate) storage_has_hung: bool,
     /// When each host last had a trouble, and when to look for troubles next.
@@ -163,7 +168,8 @@ impl Facts {
         let last = self.requests.values().filter(about).max_by_key(|asked| asked.answered_ms)?;
         let overlaps =
             self.requests.values().filter(about).filter(|asked| asked.answered_ms >= last.asked_ms).count() > 1;
-        (!overlaps && last.answer.as_ref().is_some_and(|verdict| verdict.code == Code::Success)).then_some(last)
+        (!overlaps && !last.answered_alone && last.answer.as_ref().is_some_and(|verdict| verdict.code == Code::Success))
+            .then_some(last)
     }
 }
 
@@ -171,6 +177,15 @@ impl Sim {
     pub(crate) fn report_violation(&mut self, invariant: &str, what: String) {
         self.trace.fault(self.now, &format!("VIOLATED {invariant}: {what}"));
         self.facts.violation.get_or_insert((invariant.to_owned(), what));
+    }
+
+    /// Whether this is one of two hosts, and what it decides now may never reach the other one's disk. Only such decisions are
+    /// excused when they are lost.
+    pub(crate) fn decides_alone(&self, host: NodeId) -> bool {
+        let is_together = |daemon: &Daemon| daemon.node.quorate() && daemon.node.state().online().count() > 1;
+        self.shape.two_node
+            && (!self.daemon(host).is_some_and(is_together)
+                || self.hosts.values().any(|h| h.disk.has_hung || h.disk.incomplete))
     }
 
     /// The first invariant that broke, if one did.
@@ -304,7 +319,7 @@ impl Sim {
         let from = record.entry.from;
         let is_excused = |event| self.guard_ignores_answer(host, from, event) || self.guard_divides_group(host, event);
         let Some(event) = guards.find(|event| !is_excused(*event)) else { return };
-        self.excuse_start_before_stop(host, record);
+        self.excuse_tripped_guard(host, record);
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.tripped.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());
@@ -369,8 +384,8 @@ impl Sim {
     /// A committed entry is never replaced (S4, S5). An entry that is not committed may be: a member that was cut off
     /// may have received its own last messages without the others'.
     pub(crate) fn committed(&mut self, host: NodeId) {
-        // With `two_node`, each host may have a history of its own.
-        if self.shape.two_node {
+        if self.decides_alone(host) {
+            self.facts.were_apart |= self.daemon(host).is_some_and(|it| it.node.quorate());
             return;
         }
         let Some(daemon) = self.daemon_mut(host) else { return };
@@ -397,8 +412,7 @@ impl Sim {
 
     /// A domain that an administrator started counts as Belay's once a quorate member owns it.
     fn mark_adopted_domains(&mut self) {
-        // With `two_node`, each host may be quorate with a state of its own.
-        if self.shape.two_node {
+        if self.hosts.keys().any(|host| self.decides_alone(*host)) {
             return;
         }
         let mut adopted = Vec::new();

@@ -21,7 +21,7 @@ impl Sim {
         let last = of_kind().filter(|asked| asked.answer.is_some()).max_by_key(|asked| asked.answered_ms)?;
         let code = last.answer.as_ref()?.code;
         let alone = of_kind().filter(|asked| asked.answered_ms >= last.asked_ms).count() == 1;
-        (alone && matches!(code, Code::Success | Code::Warning)).then_some(last)
+        (alone && !last.answered_alone && matches!(code, Code::Success | Code::Warning)).then_some(last)
     }
 
     /// Whether the last answered request locked the cluster, if this state already contains it.
@@ -34,8 +34,7 @@ impl Sim {
 
     /// Whether clients were told that the cluster is locked.
     pub(crate) fn is_locked(&self, host: NodeId) -> bool {
-        // With `two_node`, each host may have a history of its own.
-        !self.shape.two_node && self.daemon(host).and_then(|daemon| self.lock_holds(daemon.node.state())) == Some(true)
+        self.daemon(host).and_then(|daemon| self.lock_holds(daemon.node.state())) == Some(true)
     }
 
     /// What a quorate member has forgotten of the lock or of the hosts' modes (S5, S7).
@@ -53,7 +52,7 @@ impl Sim {
             )?;
             let Request::Cluster(ClusterRequest::SetMode { mode, .. }) = asked.request else { return None };
             let known = state.node(node).map(|record| record.mode);
-            let forgot = state.index() >= asked.answered_index && known != Some(mode);
+            let forgot = state.index() >= asked.answered_index && known.is_some_and(|known| known != mode);
             forgot.then(|| format!("node{host} is quorate and has node{node} {known:?}, which was set {mode:?}"))
         })
     }
@@ -79,9 +78,6 @@ impl Sim {
 
     /// No host is fenced while clients were told that the cluster is disarmed.
     pub(crate) fn check_armed(&mut self, host: NodeId, victim: NodeId) {
-        if self.shape.two_node {
-            return;
-        }
         let Some(asked) = self.holds(|request| {
             matches!(
                 request,

@@ -57,12 +57,22 @@ impl Sim {
             && event.text.contains("; migrating on")
     }
 
-    /// Ends the run if 0.2.0 stops a service in the entry that starts a dependant, which a guard then freezes.
-    pub(crate) fn excuse_start_before_stop(&mut self, host: NodeId, record: &PersistRecord) {
+    /// Ends the run if 0.2.0 stops a service in the entry that starts a dependant, which a guard then freezes, or if it
+    /// restarts an adopted VM against a rule.
+    pub(crate) fn excuse_tripped_guard(&mut self, host: NodeId, record: &PersistRecord) {
         let is_old = self.lacks_rule(host, Rule::StartsFollowTheirDependency);
         let has = |text: &str| record.events.iter().any(|event| event.text.contains(text));
         if is_old && has("which it depends on (it was") && has("stopping on") {
             self.report_violation(KNOWN_FAULT, "a service stops while its dependant starts".into());
+        }
+        if self.lacks_rule(host, Rule::AdoptedVmsArePlaced)
+            && has("without Belay; it is managed there now")
+            && has("died on")
+        {
+            self.report_violation(
+                KNOWN_FAULT,
+                "a VM that died as it was adopted restarts in place against a rule".into(),
+            );
         }
     }
 

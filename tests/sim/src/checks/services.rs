@@ -146,7 +146,7 @@ impl Sim {
         let window = policy.restart_expire_time;
         let recent = restarts.values().filter(|at| window.is_zero() || state.time().since(**at) < window).count();
         let allowed = policy.max_restarts as usize;
-        (allowed > 0 && recent > allowed && !self.shape.two_node && !self.facts.clock_jumped)
+        (allowed > 0 && recent > allowed && !self.facts.were_apart && !self.facts.clock_jumped)
             .then(|| format!("{name} is restarted in place for the {recent}. time; {allowed} are allowed"))
     }
 

@@ -41,6 +41,7 @@ impl Sim {
             WorldEvent::CorosyncStops(host) => self.corosync_stops(host),
             WorldEvent::CorosyncUp(host, boot) => self.corosync_up(host, boot),
             WorldEvent::AgentUp(host, run_id) => self.agent_up(host, run_id),
+            WorldEvent::PortUp(host) => self.reconnect(host),
             WorldEvent::Rejoin => self.rejoin(),
             WorldEvent::Split(one, other) => self.partition(&[&one, &other]),
             WorldEvent::ConfigArrives(host) => self.config_arrives(host),
@@ -251,6 +252,11 @@ impl Sim {
         self.rejoin();
         self.switch_on_hosts_left_off();
         self.finish_upgrades();
+        if self.uses_commands {
+            // The last command may have been refused for lack of quorum, so the administrator copies the file in the end.
+            self.hosts.values_mut().for_each(|h| h.conf = (self.conf_version, self.conf.clone()));
+            self.ids().into_iter().for_each(|host| self.daemon_after(host, 200, DaemonEvent::Config));
+        }
         for host in self.ids() {
             let now = self.now;
             self.set_storage_fault(host, None);

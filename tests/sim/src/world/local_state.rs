@@ -84,8 +84,8 @@ impl Sim {
         let newest = self.local_state.known.entry(name.to_owned()).or_default();
         *newest = (*newest).max(if is_stored { known.unwrap_or_default() } else { 0 });
         let newest = *newest;
-        // With `two_node`, each host may be quorate with a history of its own.
-        if tpm < newest && !self.shape.two_node && !self.local_state.exempt.contains(name) {
+        // Two hosts that were apart may each have had a history of its own.
+        if tpm < newest && !self.facts.were_apart && !self.local_state.exempt.contains(name) {
             self.report_violation("S15", format!("{name} starts on node{host} with TPM {tpm}, and had {newest}"));
         }
         self.keep(host, name, Part::Tpm, Some(tpm));

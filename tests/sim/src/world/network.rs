@@ -25,6 +25,16 @@ impl Sim {
         self.connectivity_changed();
     }
 
+    /// Connects a host that was isolated, unless it stays broken.
+    pub(crate) fn reconnect(&mut self, host: NodeId) {
+        let stays_apart = self.broken.get(&host) == Some(&Broken::Network);
+        if let Some(h) = self.hosts.get_mut(&host).filter(|h| h.partition != 0 && !stays_apart) {
+            h.partition = 0;
+            self.trace.fault(self.now, &format!("the port of node{host} is up"));
+            self.connectivity_changed();
+        }
+    }
+
     /// Cuts the link from one host to another, but not the way back.
     pub fn cut_one_way(&mut self, from: NodeId, to: NodeId) {
         if from != to && self.broken_links.insert(Link { from, to }) {

@@ -1,0 +1,93 @@
+//! What happens to a cluster in an ordinary month. None of it may cost a working guest its process (L5).
+//!
+//! Among the other faults, these only have to keep the invariants. Afterwards one of them hits the calm cluster and lasts beyond all
+//! timeouts, so that any restart of a guest is known to be its effect.
+
+use super::faults::Fault;
+use crate::rng::Rng;
+use crate::scenario::GuestEvent;
+use crate::seed::CONVERGES_WITHIN_MS;
+use crate::shape::service_of;
+use crate::sim::{Sim, SimEvent, WorldEvent};
+use crate::world::storage_faults::Mount;
+use belay_proto::entry::ServiceRequest;
+use belay_proto::{NodeId, Rule};
+
+pub(crate) const FAULTS: [Fault; 4] = [Fault::MountHangs, Fault::SwitchReboots, Fault::Backup, Fault::LibvirtStopped];
+/// Longer than `hypervisor_timeout`, and than `storage_timeout` with an evacuation.
+const LONGEST_MS: u64 = 420_000;
+
+impl Sim {
+    pub(super) fn apply_everyday_fault(&mut self, kind: Fault, host: NodeId, rng: &mut Rng) {
+        let (guest, for_ms) = (self.some_guest(host, rng), rng.range(5000, LONGEST_MS / 2));
+        self.begin_everyday_fault(kind, host, guest, for_ms, rng);
+    }
+
+    fn begin_everyday_fault(&mut self, kind: Fault, host: NodeId, guest: Option<String>, for_ms: u64, rng: &mut Rng) {
+        match (kind, guest) {
+            (Fault::MountHangs, Some(name)) => {
+                self.hang_mount(host, &name, if rng.chance(70) { Mount::Disk } else { Mount::Iso });
+                self.after(for_ms, SimEvent::World(WorldEvent::StorageAnswers(host)));
+            }
+            (Fault::Backup, Some(name)) => {
+                self.guest_event(host, &name, GuestEvent::Backup(true));
+                self.after(for_ms, SimEvent::World(WorldEvent::Guest(host, name, GuestEvent::Backup(false))));
+            }
+            (Fault::LibvirtStopped, _) => self.stop_libvirt(host, for_ms),
+            (Fault::SwitchReboots, _) => {
+                let boots = rng.range(10_000, 30_000);
+                for id in self.ids() {
+                    self.isolate(id);
+                    self.after(boots + rng.range(0, 45_000), SimEvent::World(WorldEvent::PortUp(id)));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// One such fault hits a guest or its host while all else works. Returns false if an invariant is broken.
+    pub(crate) fn live_an_ordinary_day(&mut self, rng: &mut Rng) -> bool {
+        let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
+        let running: Vec<_> = running.collect();
+        // Watchdogs reset all hosts without quorum, and two hosts fence each other. Both are named exceptions of the rule.
+        let survives_switch = self.shape.watchdogs.is_empty() && !self.shape.two_node;
+        let kinds = Vec::from_iter(FAULTS.into_iter().filter(|kind| *kind != Fault::SwitchReboots || survives_switch));
+        let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&kinds)) else { return true };
+        let (Ok(service), true) = (service_of(&guest), self.newest_protocol.has(Rule::FencingIsWeighed)) else {
+            return true;
+        };
+        self.trace.fault(self.now, &format!("an ordinary day: {kind:?} for {guest} on node{host}"));
+        self.begin_everyday_fault(kind, host, Some(guest.clone()), LONGEST_MS, rng);
+        let starts = self.facts.starts_of.clone();
+        let is_down = |name: &String| *name == guest && self.lacks_disk(host, name);
+        let follows_others = |name: &String| {
+            self.shape
+                .vms
+                .iter()
+                .any(|vm| vm.name == *name && ["depend=", "exclusive="].iter().any(|it| vm.attributes.contains(it)))
+        };
+        let working: Vec<_> =
+            running.into_iter().map(|(_, name)| name).filter(|name| !is_down(name) && !follows_others(name)).collect();
+        if !self.run_for(rng.range(4000, 20_000)) {
+            return false;
+        }
+        let target = rng.pick(&self.ids()).unwrap_or(host);
+        match kind {
+            Fault::Backup => self.ask_with_new_id(target, &ServiceRequest::Migrate { service, target }.into()),
+            Fault::LibvirtStopped => self.ask_with_new_id(target, &ServiceRequest::Restart { service }.into()),
+            _ => {}
+        }
+        if !self.run_for(if kind == Fault::SwitchReboots { 80_000 } else { LONGEST_MS })
+            || !self.settle(CONVERGES_WITHIN_MS)
+        {
+            return false;
+        }
+        let harmed = working
+            .iter()
+            .find(|name| self.facts.starts_of.get(*name) != starts.get(*name) || self.places(name).is_empty());
+        if let Some(name) = harmed {
+            self.report_violation("L5", format!("{kind:?} on node{host} has cost {name} its process"));
+        }
+        harmed.is_none()
+    }
+}
