@@ -65,6 +65,8 @@ pub(super) struct Definitions {
     changes: BTreeMap<ServiceName, changes::Memory>,
     /// The texts for which this host has looked at libvirt's choices since it started their VMs.
     learned: BTreeMap<ServiceName, DefinitionText>,
+    /// The VMs for whose next start libvirt here has chosen otherwise than for the running domain, because it got the text twice.
+    chosen_twice: BTreeSet<ServiceName>,
     /// The VMs that libvirt here may still have under their former names.
     to_rename: BTreeSet<ServiceName>,
     /// The last VM that a regular check looked at.
@@ -92,8 +94,9 @@ impl Definitions {
                 if assigned.definition.as_ref().is_some_and(|own| own.former_name.is_some()) {
                     self.to_rename.insert(name.clone());
                 }
-                if let (Some((version, given, _)), false) = (self.written.get_mut(name), assigned.mine) {
-                    // libvirt here has made choices of its own.
+                let has_other_choices = self.chosen_twice.remove(name) || !assigned.mine;
+                if has_other_choices && let Some((version, given, _)) = self.written.get_mut(name) {
+                    // The next look defines the VM again, unless it finds that an administrator has changed it.
                     (*version, *given) = Default::default();
                 }
             }
@@ -190,8 +193,8 @@ impl Definitions {
         Some(next)
     }
 
-    /// Handles the answer to the open call.
-    pub(super) fn answered(&mut self, result: Result<Answer, Fault>) -> Next {
+    /// Handles the answer to the open call. `has_job` tells whether a job works on a VM now.
+    pub(super) fn answered(&mut self, result: Result<Answer, Fault>, has_job: impl Fn(&ServiceName) -> bool) -> Next {
         let Some(name) = self.asked.take() else { return Next::Nothing };
         let Some(assigned) = self.assignments.services.get(&name).cloned() else { return Next::Nothing };
         let Some(definition) = assigned.definition.as_ref() else { return Next::Nothing };
@@ -204,6 +207,12 @@ impl Definitions {
             Ok(Answer::Definition(domain)) => {
                 let next = self.examine(&assigned, definition, domain);
                 if let Next::Call(_) = next {
+                    if self.is_overtaken || has_job(&name) {
+                        // The call would act on what libvirt had before the job. Beside a first start, a `Define` would make
+                        // libvirt choose a second MAC address. Reports still pass, since a stop would lose news about disks.
+                        self.due.insert(name);
+                        return Next::Nothing;
+                    }
                     self.asked = Some(name);
                 }
                 next

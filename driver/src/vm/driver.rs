@@ -426,7 +426,7 @@ impl VmDriver {
     }
 
     fn definition_answered(&mut self, uri: String, reply: Reply) {
-        match self.definitions.answered(reply.answer()) {
+        match self.definitions.answered(reply.answer(), |vm| self.jobs.contains_key(vm)) {
             Next::Report(what) => self.out.push(VmAction::Report(what)),
             Next::Call(what) => self.call_about_definition(uri, what),
             Next::Warn(service, text) => self.out.push(VmAction::Warn { service, text }),

@@ -42,6 +42,12 @@ impl Definitions {
             return None;
         }
         let chosen = choices(text, before, running).filter(|chosen| chosen != before)?;
+        // A `Define` that was already under way when the start began may have reached libvirt after it.
+        let for_next_start = domain.persistent.as_ref().and_then(|persistent| choices(text, before, persistent));
+        if for_next_start.is_some_and(|next| next.iter().any(|(key, it)| chosen.get(key).is_some_and(|own| own != it)))
+        {
+            self.chosen_twice.insert(name.clone());
+        }
         // The rest of this look is still to do.
         self.due.insert(name.clone());
         Some(chosen)

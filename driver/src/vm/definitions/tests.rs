@@ -54,7 +54,7 @@ impl Host {
         let assignments = Assignments { services, definitions_settled: self.settled, ..Assignments::default() };
         self.definitions.assign(Arc::new(assignments));
         self.definitions.next(|_| true)?;
-        Some(self.definitions.answered(Ok(Answer::Definition(self.libvirt.clone()))))
+        Some(self.definitions.answered(Ok(Answer::Definition(self.libvirt.clone())), |_| false))
     }
 
     /// What the host does about its definitions until nothing is left, in words.
@@ -97,7 +97,7 @@ impl Host {
             }
         };
         self.definitions.redefined("web1");
-        self.definitions.answered(Ok(answer))
+        self.definitions.answered(Ok(answer), |_| false)
     }
 
     /// An administrator defines it in libvirt.
@@ -218,7 +218,7 @@ fn a_failed_look_is_repeated_with_the_next_check_and_says_nothing() {
     host.definitions.redefined("web1");
     assert!(host.definitions.next(|_| true).is_some());
     let fault = Fault { kind: FaultKind::Deadline, message: String::new() };
-    assert_eq!(host.definitions.answered(Err(fault)), Next::Nothing);
+    assert_eq!(host.definitions.answered(Err(fault), |_| false), Next::Nothing);
     assert!(host.definitions.next(|_| true).is_none());
     host.definitions.timers(Moment(30_000));
     assert!(host.definitions.next(|_| true).is_some());
@@ -232,7 +232,7 @@ fn a_refusal_of_libvirt_is_one_warning() {
         host.definitions.redefined("web1");
         assert!(host.definitions.next(|_| true).is_some());
         let fault = Fault { kind: FaultKind::Failed, message: "unknown machine type".into() };
-        host.definitions.answered(Err(fault))
+        host.definitions.answered(Err(fault), |_| false)
     };
     assert!(matches!(refuses(&mut host), Next::Warn(_, text) if text.ends_with("unknown machine type")));
     assert_eq!(refuses(&mut host), Next::Nothing);
@@ -327,7 +327,7 @@ fn a_look_that_overlaps_a_start_is_repeated() {
         host.definitions.starts("web1");
         // The answer has the definition of the start, and comes before the event with the one that it has replaced.
         let late = DomainDefinition { persistent: Some(written(1)), ..DomainDefinition::default() };
-        assert_eq!(host.definitions.answered(Ok(Answer::Definition(late))), Next::Nothing);
+        assert_eq!(host.definitions.answered(Ok(Answer::Definition(late)), |_| false), Next::Nothing);
         assert!(host.definitions.next(|_| true).is_some());
     }
 }
@@ -393,5 +393,40 @@ fn a_change_before_the_first_look_after_a_start_is_found() {
         host.defined(written(1).replace("<vcpu>", "<title/><vcpu>").into());
         host.settled = true;
         assert_eq!(host.does(), ["reports 1"]);
+    }
+}
+
+#[test]
+fn a_look_that_a_job_has_overtaken_leads_to_another_look_and_to_no_call() {
+    for (define, has_job) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut host = Host::idle();
+        host.own().define = define;
+        host.does();
+        host.libvirt.persistent = (!define).then(|| written(1));
+        host.definitions.redefined("web1");
+        assert!(host.definitions.next(|_| true).is_some());
+        if !has_job {
+            host.definitions.starts("web1");
+        }
+        assert_eq!(host.definitions.answered(Ok(Answer::Definition(host.libvirt.clone())), |_| has_job), Next::Nothing);
+        assert_eq!(host.does(), [if define { "defines 1" } else { "undefines" }]);
+    }
+}
+
+#[test]
+fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
+    let with = |mac: &str| -> DefinitionText {
+        let interface = format!("<interface type='bridge'>{mac}<source bridge='br0'/></interface>");
+        xml(1).replace("</domain>", &format!("<devices>{interface}</devices></domain>")).into()
+    };
+    let mac = |last: u8| with(&format!("<mac address='52:54:00:00:00:0{last}'/>"));
+    for (by_belay, now, is_replaced) in [(2, 2, true), (1, 1, false), (1, 2, false)] {
+        let mut host = Host::new();
+        (host.own().define, host.own().text, host.own().choices) = (true, Some(with("")), Some(Default::default()));
+        host.definitions.written.insert(host.assigned.service.clone(), (1, with(""), Some(mac(by_belay))));
+        (host.libvirt.running, host.libvirt.persistent) = (Some(mac(1)), Some(mac(now)));
+        let Some(Next::Report(What::Choices { choices, .. })) = host.look() else { panic!("no choices") };
+        host.own().choices = Some(choices);
+        assert_eq!(matches!(host.look(), Some(Next::Call(CallKind::Define { .. }))), is_replaced);
     }
 }
