@@ -14,16 +14,43 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError, TryLockError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 /// How many of them are kept.
 const KEPT: usize = 100;
 
-/// The newest version that a thread has begun to write. Two may come into force shortly after each other, and the thread of the
-/// older one may get the lock last.
-static WRITING: Mutex<u64> = Mutex::new(0);
+/// Held while a thread writes the file.
+static WRITING: Mutex<Written> = Mutex::new(Written { version: 0, stamp: None });
+
+/// What the writing threads have done. The node hears of it only later, through an event.
+#[derive(Default)]
+struct Written {
+    /// The newest version that a thread has begun to write. Two may come into force shortly after each other, and the thread of the
+    /// older one may get the lock last.
+    version: u64,
+    /// The file that was written last.
+    stamp: Option<Stamp>,
+}
+
+impl Written {
+    fn note(&mut self, path: &Path, text: &str) {
+        let stamp = Stamp::of(path);
+        // An administrator may have changed the file already.
+        self.stamp = if read(path) == text { stamp } else { None };
+    }
+
+    /// Whether the file has a text that this daemon has neither read (`known`) nor written.
+    fn is_edited(&self, path: &Path, known: &str) -> bool {
+        match Stamp::of(path) {
+            Some(stamp) if self.stamp == Some(stamp) => false,
+            // The main loop must not read a file of any size.
+            Some(Stamp(_, bytes, ..)) if bytes > belay_config::MAX_BYTES as u64 => true,
+            _ => read(path) != known,
+        }
+    }
+}
 
 /// What identifies a file's content without reading it: inode, length, and the time of its last change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +92,7 @@ impl Shell {
         let kept = self.settings.state_dir.join(KEPT_CONFIGURATIONS).join(version.to_string());
         let written = self.persisted.clone();
         spawn_blocking(move || {
-            let _one_at_a_time = WRITING.lock();
+            let mut writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
             let reverted = || -> Result<ReloadReply, String> {
                 let text = committed.map_or_else(|| fs::read_to_string(&kept), Ok).map_err(|error| {
                     format!("cannot read {}: {error}; try again when the cluster is quorate", kept.display())
@@ -77,6 +104,7 @@ impl Shell {
                     set_aside(&kept.with_file_name("reverted"), &edited)?;
                 }
                 replace_text(&place, &text, fs::metadata(&place).ok().as_ref()).map_err(cannot_write(&place))?;
+                writing.note(&place, &text);
                 // Fails only when the main loop has ended.
                 let _ = written.send(Event::ConfigFile { version, text });
                 Ok(reply)
@@ -104,10 +132,14 @@ impl Shell {
     pub(super) fn look_at_config(&mut self) {
         let stamp = Stamp::of(&self.settings.config);
         if stamp != self.seen_file {
+            let edited = match WRITING.try_lock() {
+                Ok(writing) => writing,
+                Err(TryLockError::Poisoned(writing)) => writing.into_inner(),
+                // The main loop must not wait for the disk, so this is left to the next look.
+                Err(TryLockError::WouldBlock) => return,
+            }
+            .is_edited(&self.settings.config, self.node.config_file());
             self.seen_file = stamp;
-            // The main loop must not read a file of any size.
-            let too_large = stamp.is_some_and(|Stamp(_, bytes, ..)| bytes > belay_config::MAX_BYTES as u64);
-            let edited = too_large || read(&self.settings.config) != self.node.config_file();
             self.step(Event::ConfigFileEdited(edited));
         }
     }
@@ -117,15 +149,15 @@ impl Shell {
         let (path, folder) = (self.settings.config.clone(), self.settings.state_dir.join(KEPT_CONFIGURATIONS));
         let (written, known) = (self.persisted.clone(), self.node.config_file().to_owned());
         spawn_blocking(move || {
-            let mut newest = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
             let mut outcome = keep(&folder, version, &text).map_err(cannot_write(&folder.join(version.to_string())));
-            if version < *newest {
+            if version < writing.version {
                 return;
             }
-            *newest = version;
+            writing.version = version;
             // Sending fails only when the main loop has ended.
             if replace_file {
-                match replace(&path, version, &text, &known, &folder) {
+                match replace(&path, version, &text, &known, &folder, &mut writing) {
                     Ok(()) => drop(written.send(Event::ConfigFile { version, text })),
                     Err(why) => outcome = Err(format!("cluster.conf is older than version {version}: {why}")),
                 }
@@ -178,19 +210,27 @@ pub(super) fn keep(folder: &Path, version: u64, text: &str) -> io::Result<()> {
 }
 
 /// Replaces the file. If an administrator has edited it since the daemon read it, that text is kept.
-fn replace(path: &Path, version: u64, text: &str, known: &str, folder: &Path) -> Result<(), String> {
+fn replace(
+    path: &Path,
+    version: u64,
+    text: &str,
+    known: &str,
+    folder: &Path,
+    written: &mut Written,
+) -> Result<(), String> {
     // An administrator may have linked it to another place.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let old = fs::metadata(&path).ok();
     let edited = read(&path);
     // `belay config apply` raises only the version of an edited text.
     let applied = || edit::apply(&edited, &[Edit::Version(version)]).is_ok_and(|raised| raised == text);
-    let is_edited = old.is_some() && edited != known && edited != text && !applied();
+    let is_edited = old.is_some() && written.is_edited(&path, known) && edited != text && !applied();
     let kept = folder.join("edited");
     if is_edited {
         set_aside(&kept, &edited)?;
     }
     replace_text(&path, text, old.as_ref()).map_err(cannot_write(&path))?;
+    written.note(&path, text);
     if is_edited {
         tracing::warn!(
             "{} was edited on this host and is replaced; the edited text is in {}",
@@ -214,11 +254,11 @@ mod tests {
         fs::create_dir(&kept).unwrap();
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
-        replace(&path, 2, "new", "old", &kept).unwrap();
+        replace(&path, 2, "new", "old", &kept, &mut Written::default()).unwrap();
         assert_eq!((read(&path).as_str(), fs::metadata(&path).unwrap().mode() & 0o777), ("new", 0o640));
         assert!(!kept.join("edited").exists());
         fs::write(&path, "edited").unwrap();
-        replace(&path, 3, "newer", "new", &kept).unwrap();
+        replace(&path, 3, "newer", "new", &kept, &mut Written::default()).unwrap();
         assert_eq!((read(&path).as_str(), read(&kept.join("edited")).as_str()), ("newer", "edited"));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "no other file is left");
     }
@@ -229,7 +269,7 @@ mod tests {
         let path = folder.path().join("cluster.conf");
         let text = |version: u64| format!("<cluster config_version='{version}'><rm/></cluster>");
         fs::write(&path, text(2)).unwrap();
-        replace(&path, 3, &text(3), "old", folder.path()).unwrap();
+        replace(&path, 3, &text(3), "old", folder.path(), &mut Written::default()).unwrap();
         assert_eq!(read(&path), text(3));
         assert!(!folder.path().join("edited").exists());
     }
@@ -263,5 +303,17 @@ mod tests {
         }
         let saved = ["reverted", "reverted.old1", "reverted.old2"].map(|name| read(&folder.path().join(name)));
         assert_eq!(saved, ["second", "first", ""]);
+    }
+
+    #[test]
+    fn a_file_that_the_daemon_wrote_is_no_edit_even_before_the_node_hears_of_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, mut written) = (folder.path().join("cluster.conf"), Written::default());
+        for (version, text) in [(2, "new"), (3, "newer")] {
+            replace(&path, version, text, "old", folder.path(), &mut written).unwrap();
+            assert!(!written.is_edited(&path, "old") && !folder.path().join("edited").exists());
+        }
+        fs::write(&path, "by hand").unwrap();
+        assert!(written.is_edited(&path, "old"));
     }
 }
