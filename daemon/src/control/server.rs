@@ -66,13 +66,7 @@ async fn accept(listener: ControlListener, server: Server) {
     };
     let server = Arc::new(server);
     let mut tasks = JoinSet::new();
-    if timeout(FIRST_GROUP_LOOKUP, server.look_up_group()).await.is_err() {
-        tracing::warn!(
-            group = server.settings.group,
-            "the lookup of the operators' group takes long: until it is known, only root may change things"
-        );
-    }
-    tasks.spawn(server.clone().watch_group());
+    server.watch_group(&mut tasks, FIRST_GROUP_LOOKUP, group_id).await;
     let mut refusal_logged = None;
     let mut failing = false;
     loop {
@@ -116,18 +110,31 @@ impl Server {
         Self { backend, settings, operators: Mutex::default(), slots }
     }
 
-    /// Uses a thread of its own, because a directory service may be slow.
-    async fn look_up_group(&self) {
-        let name = self.settings.group.clone();
-        if let Ok(found) = spawn_blocking(move || group_id(&name)).await {
-            *self.operators.lock().unwrap_or_else(PoisonError::into_inner) = found;
-        }
-    }
-
-    async fn watch_group(self: Arc<Self>) {
-        loop {
-            sleep(GROUP_EVERY).await;
-            self.look_up_group().await;
+    /// Starts the task that keeps the number of the operators' group up to date, and waits at most `patience` for its first answer.
+    /// A later answer takes effect as soon as it arrives.
+    async fn watch_group(
+        self: &Arc<Self>,
+        tasks: &mut JoinSet<()>,
+        patience: Duration,
+        look_up: fn(&str) -> Option<u32>,
+    ) {
+        let (server, (answered, mut answers)) = (self.clone(), watch::channel(()));
+        tasks.spawn(async move {
+            loop {
+                let name = server.settings.group.clone();
+                // This needs a thread of its own, because a directory service may be slow.
+                if let Ok(found) = spawn_blocking(move || look_up(&name)).await {
+                    *server.operators.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                }
+                answered.send_replace(());
+                sleep(GROUP_EVERY).await;
+            }
+        });
+        if timeout(patience, answers.changed()).await.is_err() {
+            tracing::warn!(
+                group = self.settings.group,
+                "the lookup of the operators' group takes long: until it is known, only root may change things"
+            );
         }
     }
 
@@ -165,5 +172,30 @@ impl Server {
                 _ => tracing::debug!(uid = peer.uid, %ending, "the daemon closed a control connection"),
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::OnceLock;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[tokio::test]
+    async fn the_first_lookup_of_the_group_counts_even_if_it_is_late() {
+        static MAY_ANSWER: OnceLock<()> = OnceLock::new();
+        static LOOKUPS: AtomicU32 = AtomicU32::new(1);
+        let (server, mut tasks) =
+            (Arc::new(Server::new(mpsc::channel(1).0, Settings::default(), None)), JoinSet::new());
+        let look_up = |_: &str| {
+            MAY_ANSWER.wait();
+            Some(LOOKUPS.fetch_add(1, Ordering::Relaxed))
+        };
+        server.watch_group(&mut tasks, Duration::ZERO, look_up).await;
+        MAY_ANSWER.set(()).unwrap();
+        while server.operators.lock().unwrap().is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(*server.operators.lock().unwrap(), Some(1));
     }
 }
