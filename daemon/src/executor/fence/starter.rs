@@ -12,7 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getuid};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
@@ -23,6 +23,8 @@ const MARK: &str = "BELAY_FENCES_FOR";
 
 /// How long the search for marked processes may take. Fencing waits meanwhile.
 const SEARCH_LIMIT: Duration = Duration::from_secs(5);
+/// How long the search waits for one process before it continues with the others.
+const STALLED_AFTER: Duration = Duration::from_millis(100);
 
 struct StartOrder {
     command: Command,
@@ -75,33 +77,64 @@ impl Starter {
 fn kill_marked(mark: &OsStr, limit: Duration) {
     // This daemon has the mark itself if an agent started it.
     let mut seen = BTreeSet::from([getpid().as_raw()]);
-    let (mut killed, until) = (0, Instant::now() + limit);
-    // A process can start another one before it is killed or ends. So all are dead when a look finds no new one.
-    while Instant::now() < until {
+    let (mut killed, until, mark) = (0, Instant::now() + limit, mark.to_owned());
+    let unread = search(
         // Other users can give their processes any environment, also one that cannot be read in time.
-        let new: Vec<i32> =
-            pids().filter(|pid| seen.insert(*pid) && real_user(*pid) == Some(getuid().as_raw())).collect();
-        if new.is_empty() {
-            break;
-        }
-        let marked = marked_among(new, mark.to_owned(), until);
-        let marked = std::iter::from_fn(|| marked.recv_timeout(until.saturating_duration_since(Instant::now())).ok());
-        killed += marked.filter(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok()).count();
-    }
+        || pids().filter(|pid| seen.insert(*pid) && real_user(*pid) == Some(getuid().as_raw())).collect(),
+        move |pid| variable_of(pid, MARK, until + STALLED_AFTER).is_some_and(|value| value == mark),
+        |pid| killed += usize::from(kill(Pid::from_raw(pid), Signal::SIGKILL).is_ok()),
+        until,
+    );
     if killed > 0 {
         tracing::warn!("killed {killed} processes of fence agents that an earlier belayd had started");
     }
+    if !unread.is_empty() {
+        tracing::warn!(
+            "cannot tell within {} s whether the processes {unread:?} belong to fence agents of an earlier belayd; check them with \
+             ps, and kill those that do",
+            limit.as_secs()
+        );
+    }
 }
 
-/// Looks in another thread, because reading an environment can hang with the storage of its process.
-fn marked_among(pids: Vec<i32>, mark: OsString, until: Instant) -> mpsc::Receiver<i32> {
-    let (found, marked) = mpsc::channel();
-    let has_mark = move |pid: &i32| variable_of(*pid, MARK, until).is_some_and(|value| value == mark);
-    let search = move || pids.into_iter().filter(has_mark).try_for_each(|pid| found.send(pid));
-    if let Err(error) = std::thread::Builder::new().name("fence-leftovers".into()).spawn(search) {
-        tracing::warn!("cannot look for processes of fence agents that an earlier belayd has left: {error}");
+/// Calls `found` for each marked process, and returns the processes that could not be read in time.
+///
+/// Reading an environment can hang with the storage of its process. So a thread takes the processes from a queue, and whenever its
+/// answers stall, another thread continues with the rest.
+fn search(
+    mut new_processes: impl FnMut() -> Vec<i32>,
+    has_mark: impl Fn(i32) -> bool + Clone + Send + 'static,
+    mut found: impl FnMut(i32),
+    until: Instant,
+) -> BTreeSet<i32> {
+    let (queue, mut unread) = (Arc::new(Mutex::new(Vec::new())), BTreeSet::new());
+    let (sender, answers) = mpsc::channel();
+    let left = || until.checked_duration_since(Instant::now());
+    while left().is_some() {
+        let new = new_processes();
+        unread.extend(new.iter().copied());
+        // A process can start another one before it is killed or ends. So all are dead only when a look finds no new one.
+        if unread.is_empty() {
+            break;
+        }
+        queue.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
+        let (queue, sender, has_mark) = (Arc::clone(&queue), sender.clone(), has_mark.clone());
+        let next = move || queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let read = move || std::iter::from_fn(next).try_for_each(|pid| sender.send((pid, has_mark(pid))));
+        if let Err(error) = std::thread::Builder::new().name("fence-leftovers".into()).spawn(read) {
+            tracing::warn!("cannot look for processes of fence agents that an earlier belayd has left: {error}");
+            break;
+        }
+        while !unread.is_empty()
+            && let Some((pid, is_marked)) = left().and_then(|left| answers.recv_timeout(left.min(STALLED_AFTER)).ok())
+        {
+            unread.remove(&pid);
+            if is_marked {
+                found(pid);
+            }
+        }
     }
-    marked
+    unread
 }
 
 #[cfg(test)]
@@ -144,5 +177,26 @@ mod tests {
             );
         }
         assert!(other.wait().unwrap().success());
+    }
+
+    #[test]
+    fn a_stalled_process_hides_neither_the_others_nor_their_children() {
+        static CHILD_FOUND: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+        let (mut looks, mut found) = ([vec![1, 2, 3], vec![4]].into_iter(), BTreeSet::new());
+        let has_mark = |pid| {
+            if pid % 2 == 1 {
+                CHILD_FOUND.wait();
+            }
+            pid % 2 == 0
+        };
+        let note = |pid| {
+            found.insert(pid);
+            if found.len() == 2 {
+                CHILD_FOUND.set(()).unwrap();
+            }
+        };
+        let unread =
+            search(|| looks.next().unwrap_or_default(), has_mark, note, Instant::now() + Duration::from_secs(300));
+        assert_eq!((found, unread), ([2, 4].into(), [].into()));
     }
 }
