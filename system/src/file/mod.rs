@@ -1,5 +1,6 @@
 //! Opens files that other users may have made, and replaces files in one step.
 
+mod definition;
 mod open;
 mod replace;
 mod scratch;
@@ -7,6 +8,7 @@ mod scratch;
 use std::io;
 use std::path::Path;
 
+pub use definition::{NoDefinition, read_definition};
 pub use open::{Exposed, OpenError, open, open_protected, passwords_exposed};
 pub use replace::{Access, exchange, keep, move_away, rename, replace, replace_text, replace_unsynced};
 pub use scratch::Scratch;

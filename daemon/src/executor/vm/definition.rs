@@ -5,15 +5,12 @@
 
 use belay_config::model::{DefinitionWriters, Vm};
 use belay_proto::text::word;
-use belay_system::OpenError;
-use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use belay_system::file::{NoDefinition, read_definition};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The longest definition. Real ones are much shorter.
-const MAX_BYTES: u64 = 4 * 1024 * 1024;
 /// How many threads may read at the same time.
 const READERS: usize = 8;
 
@@ -30,6 +27,8 @@ pub(super) enum DefinitionError {
     NotConfigured(String),
     #[error("found no definition of vm {name}; tried {tried}")]
     NotFound { name: String, tried: String },
+    #[error("cannot read the definition of vm {name}; tried {tried}")]
+    Unreadable { name: String, tried: String },
     #[error("the storage of {paths} does not answer within {seconds} s")]
     Hangs { paths: String, seconds: u64 },
 }
@@ -66,34 +65,11 @@ impl Definitions {
 }
 
 fn first_readable(name: &str, writers: DefinitionWriters, paths: &[PathBuf]) -> Result<String, DefinitionError> {
-    let mut tried = Vec::new();
-    for path in paths {
-        match read_file(path, writers) {
-            Ok(text) => return Ok(text),
-            Err(error) => tried.push(format!("{} ({error})", path.display())),
-        }
-    }
-    Err(DefinitionError::NotFound { name: name.to_owned(), tried: tried.join(", ") })
-}
-
-/// A definition can use any program and device of the host, so a user who can change it has the rights of root.
-fn read_file(path: &Path, writers: DefinitionWriters) -> Result<String, String> {
-    let text_of = |error: io::Error| error.to_string();
-    let file = match writers {
-        DefinitionWriters::Any => belay_system::open(path).map_err(text_of)?,
-        DefinitionWriters::Root => belay_system::open_protected(path).map_err(|error| match error {
-            OpenError::Io(error) => text_of(error),
-            OpenError::Exposed(exposed) => {
-                format!("{exposed}, or accept it with definition_writers=\"any\" in <rm> of cluster.conf")
-            }
-        })?,
-    };
-    let mut bytes = Vec::new();
-    file.take(MAX_BYTES + 1).read_to_end(&mut bytes).map_err(text_of)?;
-    if bytes.len() as u64 > MAX_BYTES {
-        return Err("larger than 4 MiB".to_owned());
-    }
-    belay_config::decode(&bytes).map(String::from).map_err(|error| error.to_string())
+    let decode = |bytes: &[u8]| belay_config::decode(bytes).map(String::from);
+    read_definition(paths, writers == DefinitionWriters::Any, decode).map_err(|error| match error {
+        NoDefinition::Missing(tried) => DefinitionError::NotFound { name: name.to_owned(), tried },
+        NoDefinition::Unreadable(tried) => DefinitionError::Unreadable { name: name.to_owned(), tried },
+    })
 }
 
 #[cfg(test)]
@@ -151,7 +127,7 @@ mod tests {
         let vm = in_folders(vec!["/nowhere".into(), "/nothing".into()]);
         let said = definitions().read("web1", &vm).await.unwrap_err().to_string();
         for path in ["/nowhere/web1 (", "/nowhere/web1.xml (", "/nothing/web1 (", "/nothing/web1.xml ("] {
-            assert!(said.contains(path), "{said}");
+            assert!(said.starts_with("found no definition") && said.contains(path), "{said}");
         }
     }
 
@@ -159,11 +135,11 @@ mod tests {
     async fn devices_and_very_long_files_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("big");
-        fs::File::create(&file).unwrap().set_len(MAX_BYTES + 1).unwrap();
+        fs::File::create(&file).unwrap().set_len((4 << 20) + 1).unwrap();
         for (xmlfile, said) in [("/dev/zero", "not a file"), (file.to_str().unwrap(), "4 MiB")] {
             let vm = in_file(xmlfile);
             let error = definitions().read("web1", &vm).await.unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.starts_with("cannot read") && error.contains(said), "{error}");
         }
         let error = definitions().read("web1", &Vm::default()).await.unwrap_err().to_string();
         assert!(error.contains("belay vm define"), "{error}");
