@@ -253,8 +253,6 @@ rules! {
         PatchWaitsForRestartedVms,
         /// A patch run kept its host in maintenance although a service had no other host.
         PatchGivesItsHostBack,
-        /// A restored VM started from the disks that its backup named, even if it had left them since.
-        RestoredDisksAreVerified,
         /// A service started although its program was known to run on another host.
         RunningProgramsHoldStarts,
         /// A host whose resource agent was dead counted as ready for services.

@@ -22,7 +22,8 @@ fn content(text: &str) -> SavedCluster {
 #[test]
 fn a_stored_backup_comes_onto_other_hosts_whole_and_they_keep_their_fence_devices() {
     let (hosts, file) = new_cluster();
-    let said = hosts.run(1, &format!("belay restore {file} --yes"));
+    // The old host does not exist, so the command must not look for it in a real network.
+    let said = hosts.run(1, &format!("belay restore {file} --ignore-old-hosts --yes"));
     assert!(said.status == 0 && !said.out.contains("s3cret"), "{said}");
     hosts.until("the other host to have it", || hosts.read(2).contains("config_version=\"18\""));
     let conf = hosts.read(2);
@@ -50,8 +51,8 @@ fn nothing_changes_for_a_bad_file_or_without_consent_and_no_file_is_lost() {
         (FORMAT_1.replace("backup 1", "backup 2"), "restore --yes", 1, "it has format 2"),
         (CONF.to_owned(), "restore --yes", 1, "no file of belay backup"),
         (String::new(), "backup --check", 1, "it is empty"),
-        (FORMAT_1.to_owned(), "restore", 1, "Restore the backup?"),
-        (FORMAT_1.to_owned(), "restore --dry-run --json", 0, "\"version\":18"),
+        (FORMAT_1.to_owned(), "restore --ignore-old-hosts", 1, "Restore the backup?"),
+        (FORMAT_1.to_owned(), "restore --ignore-old-hosts --dry-run --json", 0, "\"version\":18"),
         (FORMAT_1.to_owned(), "backup --check", 237, "Backup of cluster old (lost1), version 17"),
         (FORMAT_1.to_owned(), "backup --show-config", 0, "s3cret"),
         (FORMAT_1.to_owned(), "backup", 1, "this cluster has no VMs"),
@@ -183,4 +184,46 @@ fn a_backup_that_passed_through_a_shell_or_an_editor_is_read_and_protected() {
         let said = hosts.run(1, &format!("belay backup {file}"));
         assert!(said.status == 1 && said.err.contains("unlike the one saved there"), "form {number}: {said}");
     }
+}
+
+/// A cluster whose VM has a disk and a definition in this folder, and the path of its complete backup.
+fn saved_with_disk(storage: &std::path::Path) -> (Hosts, String) {
+    let xml = format!(
+        "<domain><name>web1</name><uuid>583d972e-e37c-4508-bda4-e8b301ac51a2</uuid><devices><disk type='file'>\
+         <source file='{}/web1.img'/><target dev='vda'/></disk></devices></domain>",
+        storage.display()
+    );
+    fs::write(storage.join("web1.xml"), xml).unwrap();
+    fs::write(storage.join("web1.img"), "").unwrap();
+    let hosts = Hosts::with(&CONF.replace("/nowhere", storage.to_str().unwrap()));
+    let file = hosts.path(1, "backup").display().to_string();
+    assert_eq!(hosts.run(1, &format!("belay backup {file}")).status, 0);
+    (hosts, file)
+}
+
+#[test]
+fn a_restored_vm_stays_disabled_unless_its_disks_are_confirmed() {
+    let storage = tempfile::tempdir().unwrap();
+    let (_lost, file) = saved_with_disk(storage.path());
+    for (option, status, is_disabled) in [("", 237, true), (" --disks-are-current", 0, false)] {
+        let (rebuilt, _) = new_cluster();
+        let said = rebuilt.run(1, &format!("belay restore {file} --yes{option}"));
+        assert_eq!(rebuilt.run(1, "belay vm list --json").out.contains(r#""state":"disabled""#), is_disabled, "{said}");
+        assert!(said.status == status && said.out.contains("web1.img  (last written 2"), "{said}");
+    }
+}
+
+#[test]
+fn a_definition_that_other_users_can_change_is_neither_saved_nor_preferred_to_the_saved_one() {
+    let storage = tempfile::tempdir().unwrap();
+    let (hosts, file) = saved_with_disk(storage.path());
+    let definition = storage.path().join("web1.xml");
+    fs::set_permissions(&definition, fs::Permissions::from_mode(0o666)).unwrap();
+    fs::write(&definition, fs::read_to_string(&definition).unwrap().replace("web1.img", "edited.img")).unwrap();
+    let said = hosts.run(1, &format!("belay backup {file}"));
+    assert!(said.status == 237 && said.err.contains("chmod go-w"), "{said}");
+
+    let (rebuilt, _) = new_cluster();
+    let said = rebuilt.run(1, &format!("belay restore {file} --yes --disabled"));
+    assert!(said.out.contains("chmod go-w") && rebuilt.run(1, "belay vm show web1").out.contains("web1.img"), "{said}");
 }

@@ -27,6 +27,6 @@ fn a_remaining_host_begins_again_without_those_that_never_return() {
     hosts.until("the host to be quorate alone", || {
         hosts.run(1, "belay status").out.contains("quorate, 1 of 1 members online")
     });
-    let said = hosts.run(1, &format!("belay restore {} --yes", backup.display()));
+    let said = hosts.run(1, &format!("belay restore {} --ignore-old-hosts --yes", backup.display()));
     assert!(hosts.run(1, "belay vm show web1").out.contains("583d972e"), "{said}");
 }

@@ -1,8 +1,9 @@
 //! `belay backup` and `belay restore`: one file from which a new cluster goes on after a total loss.
 
-mod definition_files;
+mod disks;
 mod format;
 mod new_hosts;
+mod old_hosts;
 mod previous;
 mod restore;
 mod save;

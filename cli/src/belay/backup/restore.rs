@@ -1,21 +1,23 @@
 //! `belay restore`: checks a backup, shows what it does to this cluster, asks, and sends it.
 
 use super::summary::Summary;
-use super::{definition_files, format, new_hosts};
+use super::{disks, format, new_hosts, old_hosts};
 use crate::shared::config::change::{Approval, InForce};
 use crate::shared::config::difference::{Named, difference};
 use crate::shared::config::secret_files;
-use crate::shared::config::{corosync, edits, findings};
-use crate::shared::console::{Console, Failure, declines};
+use crate::shared::config::{corosync, definition_files, edits, findings};
+use crate::shared::console::{Console, Failure, confirmed, declines, plain};
+use crate::shared::daemon::connect;
 use crate::shared::request::granted;
 use crate::shared::submit::new_id;
 use belay_config::edit::{self, Edit, Subject};
-use belay_proto::ServiceName;
 use belay_proto::backup::{SavedCluster, SavedServices};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
+use belay_proto::{Code, DefinitionText, ServiceName};
 use clap::Args;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -34,16 +36,27 @@ and gets all else from the backup, at once or not at all. VMs that ran start
 again. What was disabled, stopped or failed is disabled, and what was frozen
 stays frozen.
 
+A VM may have got other disks since the backup, for example by a snapshot. So
+the command lists the disks, and asks whether they are current. Without that
+confirmation, which --yes does not give, the VMs are restored as disabled, and
+the exit status is 237.
+
 Examples:
   belay restore alpha.belay
   belay restore alpha.belay --disabled         start nothing
-  gpg --decrypt alpha.belay.gpg | belay restore - --yes")]
+  gpg --decrypt alpha.belay.gpg | belay restore - --yes --disks-are-current")]
 pub(in crate::belay) struct Restore {
     /// A file of belay backup, or - for a pipe
     file: PathBuf,
     /// Leave all VMs and services disabled, for a trial or while disks are missing
     #[arg(long)]
     disabled: bool,
+    /// Confirm that each VM still has the disks that --dry-run lists, and may start from them
+    #[arg(long)]
+    disks_are_current: bool,
+    /// Restore even if a host of the old cluster answers a ping and is not part of this one
+    #[arg(long)]
+    ignore_old_hosts: bool,
     /// Use this cluster.conf instead of the saved one. Begin with: belay backup --show-config
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -57,6 +70,8 @@ struct Restored {
     changed: bool,
     version: u64,
     starts: Vec<ServiceName>,
+    /// The VMs that are disabled only because nobody has confirmed their disks.
+    unconfirmed: Vec<ServiceName>,
 }
 
 pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut Console) -> Result<u8, Failure> {
@@ -73,9 +88,47 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
     console.print(&summary.text(console))?;
     summary.warn(console);
     let version = present.cluster.version.max(summary.version).saturating_add(1);
-    adapt(socket, &mut saved, &present, version, options, console)?;
+    let old = findings::valid("the saved cluster.conf", &saved.config)?;
+    let in_files = adapt(socket, &mut saved, &present, version, options, console)?;
+    let (_, status) = connect(socket)?;
+    if !options.disabled && !options.ignore_old_hosts {
+        old_hosts::refuse_if_alive(&old, &present.cluster, &status, console)?;
+    }
+    let unconfirmed = confirm(disks::to_confirm(&saved, &in_files, &status), options, console)?;
+    for name in &unconfirmed {
+        saved.services.entry(name.clone()).or_default().enabled = false;
+    }
     let starts = saved.services.iter().filter(|(_, it)| it.enabled && !it.frozen && !saved.locked);
-    let result = Restored { changed: true, version, starts: starts.map(|(name, _)| name.clone()).collect() };
+    let result =
+        Restored { changed: true, version, starts: starts.map(|(name, _)| name.clone()).collect(), unconfirmed };
+    announce(&saved, &result, console)?;
+    if options.approval.dry_run {
+        return console.print_result(&result, |_, _| String::new()).map(|()| 0);
+    }
+    if declines(options.approval.yes, "\nRestore the backup?", console)? {
+        return Ok(1);
+    }
+    send(socket, saved, present.cluster.version, console)?;
+    let done =
+        format!("The backup is restored as version {version}. See the result with: belay status && belay doctor\n");
+    console.print_result(&result, |_, _| done)?;
+    Ok(if result.unconfirmed.is_empty() { 0 } else { Code::Warning.exit_status() })
+}
+
+/// Shows the disks, and returns the VMs whose disks nobody has confirmed. `--yes` is no confirmation, because it is typed before
+/// the list is shown.
+fn confirm(disks: disks::Disks, options: &Restore, console: &mut Console) -> Result<Vec<ServiceName>, Failure> {
+    if disks.is_empty() {
+        return Ok(Vec::new());
+    }
+    console.print_plain(&disks::preview(&disks, console))?;
+    let asks = console.terminal && !options.approval.yes && !options.approval.dry_run;
+    let are_current = options.disks_are_current || asks && confirmed("\nAre all of these disks current?", console)?;
+    Ok(if are_current { Vec::new() } else { disks.into_keys().collect() })
+}
+
+/// Says what starts, and how to start the rest.
+fn announce(saved: &SavedCluster, result: &Restored, console: &mut Console) -> Result<(), Failure> {
     let names: Vec<&str> = result.starts.iter().map(ServiceName::as_str).collect();
     console.print_plain(&match names.join(", ") {
         names if names.is_empty() => "\nNothing starts.\n".to_owned(),
@@ -88,19 +141,18 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
         let command = format!("belay unfreeze {}", word(name.as_str()));
         console.print_plain(&format!("{name} stays off, with all that depends on it, until you run: {command}\n"))?;
     }
-    if options.approval.dry_run {
-        return console.print_result(&result, |_, _| String::new()).map(|()| 0);
+    if !result.unconfirmed.is_empty() {
+        let names: Vec<&str> = result.unconfirmed.iter().map(ServiceName::as_str).collect();
+        console.print_error(&plain(&format!(
+            "warning: these VMs are restored as disabled, because their disks were not confirmed (--disks-are-current): {}. \
+             Correct an outdated disk with belay vm use-disk NAME DISK FILE, and then start each VM with: belay enable NAME",
+            names.join(", ")
+        )));
     }
-    if declines(options.approval.yes, "\nRestore the backup?", console)? {
-        return Ok(1);
-    }
-    send(socket, saved, present.cluster.version, console)?;
-    let done =
-        format!("The backup is restored as version {version}. See the result with: belay status && belay doctor\n");
-    console.print_result(&result, |_, _| done).map(|()| 0)
+    Ok(())
 }
 
-/// Fits the backup to this cluster, and shows what that changes.
+/// Fits the backup to this cluster, and shows what that changes. Returns the definitions that stay in their files.
 fn adapt(
     socket: &Path,
     saved: &mut SavedCluster,
@@ -108,7 +160,7 @@ fn adapt(
     version: u64,
     options: &Restore,
     console: &mut Console,
-) -> Result<(), Failure> {
+) -> Result<BTreeMap<ServiceName, DefinitionText>, Failure> {
     let read = |file| secret_files::in_text(socket, file, &findings::read(file)?).map_err(Failure::of);
     let edited = options.config.as_deref().map(read).transpose()?;
     let text = new_hosts::replace(edited.as_ref().unwrap_or(&saved.config), &present.text)?;
@@ -126,13 +178,15 @@ fn adapt(
         saved.services.entry(name.clone()).or_default().enabled &= !options.disabled;
     }
     let mut changes = edits::set(&Subject::Cluster, vec![("name".to_owned(), present.cluster.name.clone())]);
+    let mut in_files = BTreeMap::new();
     for (vm, in_file) in definition_files::read(cluster) {
         let definition = &mut saved.services.entry(vm.clone()).or_default().definition;
-        if in_file.is_some() {
+        if let Ok(text) = in_file {
             *definition = None;
-        } else if definition.is_some() {
+            in_files.insert(vm, text);
+        } else if let (Err(why), Some(_)) = (in_file, definition) {
             console.print_plain(&format!(
-                "This host cannot read the file of {vm}, so the cluster keeps its saved definition.\n"
+                "This host cannot use the file of {vm}, so the cluster keeps its saved definition: {why}\n"
             ))?;
             let none = ["path", "xmlfile"].map(|setting| (setting.to_owned(), String::new()));
             changes.extend(edits::set(&Subject::Vm(vm.name().to_owned()), none.into()));
@@ -145,7 +199,7 @@ fn adapt(
         console.print(&format!("\nThe configuration will differ from the saved one:\n{lines}"))?;
     }
     saved.config = edit::apply(&text, &[Edit::Version(version)]).map_err(Failure::of)?;
-    Ok(())
+    Ok(in_files)
 }
 
 fn send(socket: &Path, saved: SavedCluster, replaces: u64, console: &mut Console) -> Result<(), Failure> {

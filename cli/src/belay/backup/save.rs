@@ -1,11 +1,12 @@
 //! `belay backup`: writes the file, or looks into one.
 
 use super::format::{self, Content};
+use super::previous;
 use super::summary::Summary;
-use super::{definition_files, previous};
+use crate::shared::config::definition_files;
 use crate::shared::config::difference::print_text;
 use crate::shared::config::findings::valid;
-use crate::shared::console::{Console, Failure};
+use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::{ask, call};
 use belay_proto::Code;
 use belay_proto::control::BackupParameters;
@@ -91,7 +92,10 @@ fn collect(socket: &Path, console: &mut Console) -> Result<Content, Failure> {
     }
     let cluster = valid("cluster.conf", &saved.config)?;
     for (vm, text) in definition_files::read(&cluster) {
-        saved.services.entry(vm).or_default().definition = text;
+        if let Err(why) = &text {
+            console.print_error(&plain(&format!("note: cannot save the current definition of {vm}: {why}")));
+        }
+        saved.services.entry(vm).or_default().definition = text.ok();
     }
     if status.quorate {
         // The cluster's own time stands still while nothing happens.

@@ -2,6 +2,7 @@
 
 pub(crate) mod change;
 pub(crate) mod corosync;
+pub(crate) mod definition_files;
 pub(crate) mod difference;
 pub(crate) mod editor;
 pub(crate) mod edits;
