@@ -72,6 +72,7 @@ fn change(
         ControlFlow::Continue(())
     };
     let ended = submit_and_watch(client, socket, request.clone(), timeouts, &mut watcher, console);
+    console.set_json_fields(serde_json::json!({ "changed": member.mode != mode }));
     let (name, word) = (&member.name, mode.word());
     match ended.map_err(refused)? {
         Submitted::Verdict(verdict) if verdict.code == Code::Success && host.off => {

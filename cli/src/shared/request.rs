@@ -7,9 +7,9 @@ use super::names::{member_name, service};
 use super::planned::migration_bar;
 use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
 use belay_proto::control::{Status, Verdict};
-use belay_proto::entry::{ClusterRequest, Request};
+use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::text::word;
-use belay_proto::{Code, ServiceName, Span};
+use belay_proto::{Code, ServiceName, ServiceState, Span};
 use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -48,6 +48,7 @@ pub(crate) fn carry_out(
     };
     let what = format!("{} {subject}", request.verb());
     let service = request.service().cloned();
+    let changes = changes(&request, status);
     let mut shown = ServiceProgress::default();
     let mut watcher = |console: &mut Console| {
         // Ignore an error here: `submit` reports it.
@@ -62,7 +63,12 @@ pub(crate) fn carry_out(
     let submitted = submit_and_watch(client, socket, request, timeouts, &mut watcher, console);
     shown.clear_bar(console);
     match submitted.map_err(refused)? {
-        Submitted::Verdict(verdict) => report(&what, &verdict, service.as_ref(), status, console),
+        Submitted::Verdict(verdict) => {
+            if let Some(changes) = changes {
+                console.set_json_fields(serde_json::json!({ "changed": changes && verdict.code != Code::Running }));
+            }
+            report(&what, &verdict, service.as_ref(), status, console)
+        }
         Submitted::TimedOut(id) => {
             let next = service.map_or_else(|| "events".to_owned(), |name| format!("why {}", word(name.as_str())));
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
@@ -74,6 +80,24 @@ pub(crate) fn carry_out(
             ))
         }
     }
+}
+
+/// Whether a request asks for another state than the one in `before`. The verdict cannot tell, because a repeated request succeeds
+/// too. `None` for a request that asks for an action, such as a restart.
+fn changes(request: &Request, before: &Status) -> Option<bool> {
+    let service = request.service().and_then(|name| service(before, name));
+    Some(match request {
+        Request::Service(ServiceRequest::Enable { .. }) => service?.state != ServiceState::Started,
+        Request::Service(ServiceRequest::Disable { .. }) => service?.state != ServiceState::Disabled,
+        Request::Service(ServiceRequest::Stop { .. }) => {
+            !matches!(service?.state, ServiceState::Stopped | ServiceState::Disabled)
+        }
+        Request::Service(ServiceRequest::Freeze { .. }) => !service?.frozen,
+        Request::Service(ServiceRequest::Unfreeze { .. }) => service?.frozen,
+        Request::Cluster(ClusterRequest::Lock {}) => !before.locked,
+        Request::Cluster(ClusterRequest::Unlock {}) => before.locked,
+        _ => return None,
+    })
 }
 
 /// Sends a request, and returns its verdict if it succeeds. A refusal is printed as one of `what`. Without a verdict

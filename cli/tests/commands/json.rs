@@ -27,6 +27,7 @@ pub(crate) fn documented(value: &str) -> BTreeSet<String> {
 fn each_value_has_the_documented_fields() {
     let mut status = alpha();
     status.members[1].unprotected = Some("no fence device".to_owned());
+    status.members[2].unmanaged_vms = serde_json::from_str(r#"[{"name":"stray"}]"#).unwrap();
     status.forecast = Some(belay_proto::control::Forecast::default());
     let (rehearsal, _) = Rehearsal::cold(CONF, &BTreeSet::new()).unwrap();
     let mut script = Script { snapshot: rehearsal.state().snapshot(), ..Script::new(status) };
@@ -45,6 +46,7 @@ fn each_value_has_the_documented_fields() {
         ("node list", "Member"),
         ("check --protected", "Member"),
         ("vm list", "Vm"),
+        ("vm list --unmanaged", "UnmanagedVm"),
         ("notify show", "Notifications"),
         ("service list", "ServiceWithResources"),
         ("service check", "VmChecks"),
@@ -61,10 +63,10 @@ fn each_value_has_the_documented_fields() {
         ("patch --dry-run", "PatchPlan"),
         ("timing", "Timing"),
         ("doctor --wait 1", "DoctorReport"),
-        ("freeze guest1", "Verdict"),
-        ("lock", "Verdict"),
+        ("freeze guest1", "StateVerdict"),
+        ("lock", "StateVerdict"),
         ("disarm --for 5m --reason test", "Verdict"),
-        ("maintenance node2", "Verdict"),
+        ("maintenance node2", "StateVerdict"),
         ("fence node2 --yes --no-wait", "Verdict"),
         ("config show", "Text"),
     ] {
@@ -104,4 +106,15 @@ fn a_command_that_fails_prints_its_verdict_and_says_why() {
     assert!(said.status != 0 && said.err.contains("unfreeze it first"), "{said}");
     let said = run(world.socket(), 80, "belay enable nosuch --json");
     assert!(said.out.is_empty() && said.err.contains("does not exist"), "{said}");
+}
+
+#[test]
+fn a_repeated_request_reports_no_change() {
+    let hosts = crate::hosts::Hosts::start();
+    for line in ["disable web1", "freeze web1", "unfreeze web1", "lock", "unlock"] {
+        for changed in [true, false] {
+            let said = hosts.run(1, &format!("belay {line} --json"));
+            assert!(said.out.contains(&format!("\"changed\":{changed}")), "{line}: {said}");
+        }
+    }
 }

@@ -46,6 +46,31 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     Ok(0)
 }
 
+#[derive(Serialize)]
+struct UnmanagedVm<'a> {
+    name: &'a str,
+    host: &'a str,
+    online: bool,
+    memory_mib: Option<u64>,
+    vcpus: Option<u32>,
+}
+
+pub(super) fn unmanaged(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
+    let (_, now) = ask(socket, console)?;
+    let mut listed = Vec::new();
+    for host in &now.members {
+        for vm in &host.unmanaged_vms {
+            let (memory_mib, vcpus) = vm.size.map(|size| (size.memory_mib, size.vcpus)).unzip();
+            listed.push(UnmanagedVm { name: &vm.name, host: &host.name, online: host.online, memory_mib, vcpus });
+        }
+    }
+    console.print_result(&listed, |_, _| match tables::unmanaged_vms(&now, false).trim_start() {
+        "" => "No host reports a running VM that Belay does not manage.\n".to_owned(),
+        table => table.to_owned(),
+    })?;
+    Ok(0)
+}
+
 fn table(state: Option<&State>, vms: &[&ServiceStatus], status: &Status, console: &Console) -> String {
     if vms.is_empty() {
         return "No VM is protected. Protect one with: belay vm add NAME\n".to_owned();

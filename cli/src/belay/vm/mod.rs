@@ -29,7 +29,8 @@ use std::path::Path;
 pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
     let defined = |name: &str| vm(name, socket).map(|vm| definition::Vm { vm, socket });
     match command {
-        VmCommand::List => list::run(socket, console),
+        VmCommand::List { unmanaged: true } => list::unmanaged(socket, console),
+        VmCommand::List { unmanaged: false } => list::run(socket, console),
         VmCommand::Add { name, items, file, how } => {
             let (vms, settings) = new_vms(&name, &items)?;
             explain_sizes(&settings, console)?;

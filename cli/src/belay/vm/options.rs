@@ -12,8 +12,12 @@ use std::path::PathBuf;
 #[derive(Debug, Subcommand)]
 pub(crate) enum VmCommand {
     /// List the VMs with their states, hosts and sizes, problems first
-    #[command(after_help = "Example:\n  belay vm list")]
-    List,
+    #[command(after_help = "Examples:\n  belay vm list\n  belay vm list --unmanaged --json")]
+    List {
+        /// List only the running VMs that Belay does not protect, which --json otherwise leaves out
+        #[arg(long)]
+        unmanaged: bool,
+    },
     /// Open the serial console of a VM on any host, or show the address of its screen
     #[command(after_help = "\
 Ctrl-] ends the serial console. If the VM has none, the command shows the
