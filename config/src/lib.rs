@@ -33,6 +33,6 @@ pub use reader::{
     read_for, relax_ng,
 };
 pub use reading::Reading;
-pub use secret::{is_secret, mask, mask_evenly, without_password};
+pub use secret::{is_secret, mask, mask_evenly, mask_output, mask_passwords, without_password};
 pub use suggest::nearest;
 pub use without_secrets::{definition_without_secrets, for_report, secrets, without_secrets};

@@ -6,10 +6,13 @@
 
 use crate::suggest::nearest;
 pub use belay_proto::secret::is_secret;
-use belay_proto::secret::{in_options, in_uris, is_name, replace, uri_passwords};
+use belay_proto::secret::{doubtful_in_command, in_command, in_options, in_uris, is_name, replace, uri_passwords};
 use roxmltree::{Attribute, Node};
 use std::fmt;
 use std::ops::Range;
+
+/// The attribute whose value is a shell command, which can have a password anywhere.
+pub(crate) const COMMAND: &str = "status_program";
 
 /// Whether the attribute of this element must never be shown. Fence agents have secret tokens. That of `totem` is a time.
 pub(crate) fn is_secret_of(element: &str, attribute: &str) -> bool {
@@ -69,17 +72,42 @@ impl fmt::Debug for Masked<'_> {
 /// hides the rest of the line.
 #[must_use]
 pub fn mask(text: &str) -> String {
-    masked(text, |length| length)
+    masked(text, |length| length, Purpose::Excerpt)
 }
 
 /// The same without the length of a secret. Only the lines keep their positions.
 #[must_use]
 pub fn mask_evenly(text: &str) -> String {
-    masked(text, |length| if length == 0 { 0 } else { 8 })
+    masked(text, even_width, Purpose::Excerpt)
+}
+
+/// Like [`mask_evenly`], for an administrator who has asked to see the text. A command stays readable unless it appears to have a
+/// password.
+#[must_use]
+pub fn mask_passwords(text: &str) -> String {
+    masked(text, even_width, Purpose::Listing)
+}
+
+/// Like [`mask_evenly`], for logs and other output. There, `'keycloak'` is the name of a VM, and not a secret attribute that has
+/// lost its `=`.
+#[must_use]
+pub fn mask_output(text: &str) -> String {
+    masked(text, even_width, Purpose::Output)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Excerpt,
+    Listing,
+    Output,
+}
+
+fn even_width(length: usize) -> usize {
+    if length == 0 { 0 } else { 8 }
 }
 
 /// `width` gives the number of asterisks for a number of bytes.
-fn masked(text: &str, width: fn(usize) -> usize) -> String {
+fn masked(text: &str, width: fn(usize) -> usize, purpose: Purpose) -> String {
     let text = replace(text, in_uris(text), |length| "*".repeat(width(length)));
     let mut shown = String::with_capacity(text.len());
     let mut rest = text.as_str();
@@ -100,7 +128,18 @@ fn masked(text: &str, width: fn(usize) -> usize) -> String {
         // In `name="password"`, the word is a value.
         let ends_value = quote.and_then(|quote| after.strip_prefix(quote)).is_some_and(continues_as_markup);
         let opened = !ends_value && after.trim_start().starts_with(['=', '"', '\'']);
-        if opened && (is_secret_of(element, name) || is_mistyped_password(name) || hides_value && name == "value") {
+        if !opened || purpose == Purpose::Output && is_only_mentioned(name, after) {
+            continue;
+        }
+        if name == COMMAND {
+            let (head, value) = after.split_at(value_start(after));
+            let (value, tail) = value.split_at(value_length(value));
+            if let Some(hidden) = hidden_arguments(value, purpose) {
+                head.chars().chain(value[..hidden.start].chars()).for_each(|c| push_visible(&mut shown, c));
+                shown.extend([&asterisks(&value[hidden.clone()], width), &value[hidden.end..]]);
+                (quote, rest) = (None, tail);
+            }
+        } else if is_secret_of(element, name) || is_mistyped_password(name) || hides_value && name == "value" {
             let (head, value) = after.split_at(value_start(after));
             let length = quote.take().and_then(|quote| option_length(value, quote));
             let (value, tail) = value.split_at(length.unwrap_or_else(|| value_length(value)));
@@ -111,6 +150,27 @@ fn masked(text: &str, width: fn(usize) -> usize) -> String {
     }
     rest.chars().for_each(|c| push_visible(&mut shown, c));
     shown
+}
+
+/// Whether a word in a log is a service or a quoted name, as opposed to a key with a value, such as `"password": "a"`.
+fn is_only_mentioned(name: &str, after: &str) -> bool {
+    let ends_quotation = |next: &str| !name.ends_with(':') && !next.trim_start().starts_with([':', '=']);
+    name.starts_with("vm:")
+        || name.starts_with("service:")
+        || after.strip_prefix(['"', '\'']).is_some_and(ends_quotation)
+}
+
+/// The part of a quoted command that must be hidden, if any: all after the name of its program or of its first variable.
+fn hidden_arguments(value: &str, purpose: Purpose) -> Option<Range<usize>> {
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    let Some(command) = unquoted else { return Some(0..value.len()) };
+    let plain = command.replace("&quot;", "\"").replace("&apos;", "'");
+    if purpose == Purpose::Listing && in_command(&plain).is_empty() && doubtful_in_command(&plain).is_empty() {
+        return None;
+    }
+    let after_name = command.trim_start_matches(|c| is_name(c) || c == '/');
+    let arguments = after_name.strip_prefix([' ', '=']).unwrap_or(after_name);
+    (!arguments.is_empty()).then(|| value.len() - 1 - arguments.len()..value.len() - 1)
 }
 
 /// The quote that is open after this text between two names.
@@ -257,13 +317,36 @@ mod tests {
     }
 
     #[test]
+    fn the_arguments_of_a_command_are_hidden() {
+        let vm = |command: &str| format!(r#"<vm status_program="{command}" name="db"/>"#);
+        for (command, in_diff, listed) in [
+            ("mysqladmin -p&quot;sesame&quot; ping", "mysqladmin ********", "mysqladmin ********"),
+            ("DBPASSWORD=sesame; check", "DBPASSWORD=********", "DBPASSWORD=********"),
+            ("ping -c1 db", "ping ********", "ping -c1 db"),
+            ("/bin/check", "/bin/check", "/bin/check"),
+        ] {
+            assert_eq!([mask_evenly(&vm(command)), mask_passwords(&vm(command))], [vm(in_diff), vm(listed)]);
+        }
+        assert!(!mask(r#"<vm status_program="mysql -p"sesame" ping"/>"#).contains("sesame"));
+    }
+
+    #[test]
+    fn a_log_keeps_the_names_of_vms_and_loses_its_passwords() {
+        let harmless = "domain 'keycloak' is gone\nvm:passbolt: 'vda' is full";
+        assert_eq!(mask_output(harmless), harmless);
+        for line in ["password=s3", r#"{"password": "s3"}"#, "bad password 's3'", "token:'s3'"] {
+            assert!(!mask_output(line).contains("s3"), "{line}");
+        }
+    }
+
+    #[test]
     fn control_characters_are_not_shown() {
         assert_eq!(mask("a\u{1b}[2Jb\tc\nd\u{85}"), "a.[2Jb\tc\nd..");
     }
 
     proptest! {
         #[test]
-        fn masking_keeps_every_position(text in r#"(?s)([ -~\n]|passwd ?=|://|["'äß<>]){0,60}"#) {
+        fn masking_keeps_every_position(text in r#"(?s)([ -~\n]|passwd ?=|status_program=|://|["'äß<>]){0,60}"#) {
             let shown = mask(&text);
             prop_assert_eq!(shown.len(), text.len());
             let lines = |t: &str| t.match_indices('\n').map(|(at, _)| at).collect::<Vec<_>>();

@@ -10,7 +10,7 @@ use crate::edit::{EditError, escaped};
 use crate::limits::{parse_xml, with_levels};
 use crate::model::Cluster;
 use crate::secret;
-use belay_proto::secret::{in_uris, inside, may_be_secret, replace, web_queries};
+use belay_proto::secret::{in_command, in_uris, inside, may_be_secret, replace, web_queries};
 use roxmltree::{Attribute, Node};
 use std::collections::BTreeSet;
 
@@ -75,7 +75,8 @@ pub fn definition_without_secrets(text: &str) -> Result<String, EditError> {
     cleared(text, &TEXTS, Reader::Report)
 }
 
-/// The values of all attributes of a configuration or definition that must never be shown, and the secrets in its options and URIs. None if it is not XML.
+/// The values of all attributes of a configuration or definition that must never be shown, and the secrets in its options, URIs and commands.
+/// None if it is not XML.
 #[must_use]
 pub fn secrets(text: &str) -> BTreeSet<String> {
     let Ok(document) = parse_xml(text) else { return BTreeSet::new() };
@@ -84,7 +85,8 @@ pub fn secrets(text: &str) -> BTreeSet<String> {
             secret::parts(element, attribute).into_iter().map(move |part| attribute.value()[part].to_owned())
         });
         let inside = element.attributes().flat_map(|attribute| inside(attribute.value())).map(str::to_owned);
-        secret.chain(inside).collect::<Vec<_>>()
+        let of_command = element.attribute(secret::COMMAND).into_iter().flat_map(in_command);
+        secret.chain(inside).chain(of_command).collect::<Vec<_>>()
     };
     document.descendants().filter(Node::is_element).flat_map(secret).collect()
 }
@@ -115,7 +117,7 @@ fn cleared_value(element: Node<'_, '_>, attribute: Attribute<'_, '_>, reader: Re
     let is_of_fencing = matches!(kind, "fencedevice" | "device") && !CHECKED.contains(&name);
     let is_doubtful = reader == Reader::Report && (kind, name) == ("parameter", "value") && may_be_secret(text);
     // A command can have a password anywhere.
-    if matches!(name, "query" | "status_program") || is_of_fencing || is_doubtful {
+    if matches!(name, "query" | secret::COMMAND) || is_of_fencing || is_doubtful {
         return HIDDEN.to_owned();
     }
     let mut secrets = secret::parts(element, attribute);

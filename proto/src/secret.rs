@@ -4,6 +4,10 @@
 //! secret ([`may_be_secret`], [`web_queries`]). They stay out of the history and of bug reports, but administrators and
 //! simulations need them.
 
+mod command;
+
+pub use command::{doubtful_in_command, in_command};
+
 use std::net::IpAddr;
 use std::ops::Range;
 

@@ -5,7 +5,9 @@
 
 mod forms;
 
-use belay_proto::secret::{in_uris, inside, is_secret, may_be_secret, replace, web_queries};
+use belay_proto::secret::{
+    doubtful_in_command, in_command, in_uris, inside, is_secret, may_be_secret, replace, web_queries,
+};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -46,6 +48,12 @@ impl Secrets {
         let mut secrets = Self::default();
         values.into_iter().filter(|value| value.len() >= SHORTEST).for_each(|value| secrets.add(&value, MASKED));
         secrets
+    }
+
+    /// Those that a shell command may repeat in its output.
+    #[must_use]
+    pub fn of_command(command: &str) -> Self {
+        Self::of_values(in_command(command).into_iter().chain(doubtful_in_command(command)))
     }
 
     /// Adds an option of a mount, if it is secret. `<NAME>` replaces it.

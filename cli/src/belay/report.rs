@@ -4,18 +4,20 @@
 //! answer none of them.
 
 use crate::shared::client::describe;
+use crate::shared::config::definition_files;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::paths::{SOCKET_VARIABLE, cluster_conf};
 use crate::shared::times::to_the_minute;
 use belay_config::edit::escaped;
-use belay_config::{definition_without_secrets, for_report, is_secret, mask, secrets};
+use belay_config::{definition_without_secrets, for_report, is_secret, mask_output, secrets};
 use belay_proto::Span;
 use belay_system::Scratch;
 use belay_system::program::Program;
 use belay_system::secrets::Secrets;
 use clap::Args;
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -128,14 +130,32 @@ fn collect(socket: &Path, since: Span) -> (Vec<(String, String)>, Vec<String>) {
         }
     });
     let known = Secrets::of_values(known);
-    let clean = |text: &str| mask(&known.hide(text));
+    let clean = |text: &str| mask_output(&known.hide(text));
     problems.iter_mut().for_each(|problem| *problem = clean(problem));
-    files.iter_mut().for_each(|(_, text)| *text = clean(text));
+    for (name, text) in &mut files {
+        *text = if name.ends_with(".json") { clean_json(text, &clean) } else { clean(text) };
+    }
     if !problems.is_empty() {
         files.push(("problems.txt".to_owned(), problems.join("\n") + "\n"));
     }
     files.sort();
     (files, problems)
+}
+
+/// Cleans each string on its own, because asterisks in place of a quote would make the file unusable. Lines that are not JSON come
+/// from the command's standard error.
+fn clean_json(text: &str, clean: &dyn Fn(&str) -> String) -> String {
+    fn clean_value(value: Value, clean: &dyn Fn(&str) -> String) -> Value {
+        match value {
+            Value::String(text) => clean(&text).into(),
+            Value::Array(items) => items.into_iter().map(|item| clean_value(item, clean)).collect(),
+            Value::Object(fields) => fields.into_iter().map(|(name, it)| (name, clean_value(it, clean))).collect(),
+            other => other,
+        }
+    }
+    let cleaned =
+        |line| serde_json::from_str(line).map_or_else(|_| clean(line), |it| clean_value(it, clean).to_string());
+    text.lines().map(|line| cleaned(line) + "\n").collect()
 }
 
 /// `cluster.conf` as it is in force and as it is on this host, and `corosync.conf`.
@@ -144,6 +164,12 @@ fn configurations(known: &mut BTreeSet<String>, problems: &mut Vec<String>) -> V
         |path: &Path| fs::read_to_string(path).map_err(|error| format!("{}: {}", path.display(), describe(&error)));
     let in_force = newest(&Versions::new(PathBuf::new()), known).ok_or_else(|| "this host has none".to_owned());
     let here = read(&cluster_conf()).inspect(|text| note(known, text));
+    // Definitions from `path` or `xmlfile` are not in the report, but libvirt may have logged their passwords.
+    if let Some(cluster) =
+        in_force.iter().chain(&here).find_map(|text| belay_config::read("cluster.conf", text).cluster)
+    {
+        definition_files::read(&cluster).values().flatten().for_each(|text| note(known, text));
+    }
     let without = |text: String| for_report(&text).map_err(|problem| problem.to_string());
     // It may have a key. A token is a time there.
     let public = |line: &&str| line.split_once(':').is_none_or(|(name, _)| !is_secret(name) || name.contains("token"));
@@ -185,7 +211,7 @@ fn newest(versions: &Versions, known: &mut BTreeSet<String>) -> Option<String> {
 /// Notes the secrets in a text, as they are and as they are written in XML and JSON.
 fn note(known: &mut BTreeSet<String>, text: &str) {
     for secret in secrets(text) {
-        let json = serde_json::Value::from(secret.as_str()).to_string();
+        let json = Value::from(secret.as_str()).to_string();
         known.extend([escaped(&secret), json.trim_matches('"').to_owned(), secret]);
     }
 }

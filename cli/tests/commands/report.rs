@@ -18,6 +18,7 @@ fn a_report_has_what_a_bug_report_needs_and_no_password() {
     let mut status = alpha();
     let alarm = AlarmKind::FenceDeviceFails.alarm("the agent says: s3cret\"&1 is wrong");
     crate::support::set_alarms(&mut status, [alarm]);
+    status.services[0].name = "vm:keycloak".parse().unwrap();
     let definition = "<domain><name>web1</name><devices><graphics passwd='vnc-s3cret'/></devices></domain>";
     let script =
         Script { events: vec![event(1, "failed with vnc-s3cret", None, Severity::Error)], ..Script::new(status) };
@@ -26,10 +27,12 @@ fn a_report_has_what_a_bug_report_needs_and_no_password() {
     fs::create_dir_all(folder.join("configurations")).unwrap();
     fs::create_dir_all(folder.join("definitions/web1")).unwrap();
     fs::write(folder.join("definitions/web1/1"), definition).unwrap();
-    fs::write(folder.join("configurations/7"), CONF).unwrap();
+    fs::write(folder.join("db.xml"), definition.replace("web1", "db").replace("vnc-", "file-")).unwrap();
+    let vm = format!("<vm name='db' path='{}' status_program='check -pcommand-s3cret'/></rm>", folder.display());
+    fs::write(folder.join("configurations/7"), CONF.replace("</rm>", &vm)).unwrap();
     fs::write(folder.join("cluster.conf"), CONF.replace("s3cret&quot;", "new-s3cret")).unwrap();
     // Other programs may print the same passwords, and others.
-    let journal = "#!/bin/sh\necho \"$* new-s3cret&1 https://example.com/s3cret s3cret&quot;&amp;1 password=s3cret uri-s3cret http://a:other-s3cret@proxy https://a/b?sig=s3cret\"\n";
+    let journal = "#!/bin/sh\necho \"$* -pcommand-s3cret file-s3cret 'keycloak' is gone new-s3cret&1 https://example.com/s3cret s3cret&quot;&amp;1 password=s3cret uri-s3cret http://a:other-s3cret@proxy https://a/b?sig=s3cret\"\n";
     fs::create_dir(folder.join("bin")).unwrap();
     fs::write(folder.join("bin/journalctl"), journal).unwrap();
     fs::set_permissions(folder.join("bin/journalctl"), Permissions::from_mode(0o755)).unwrap();
@@ -55,7 +58,10 @@ fn a_report_has_what_a_bug_report_needs_and_no_password() {
         assert!(output.out.contains(&name), "{output}");
         texts += &format!("{name}: {text}");
     }
+    let status: serde_json::Value = serde_json::from_slice(&fs::read(unpacked.join("status.json")).unwrap()).unwrap();
+    assert_eq!(status["services"][0]["name"], "vm:keycloak");
     let parts = [
+        "'keycloak' is gone",
         "Cluster alpha: quorate",
         "failed with ***",
         "<name>web1</name>",

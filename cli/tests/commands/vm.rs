@@ -136,3 +136,14 @@ fn libvirt_may_start_a_vm_without_the_cluster_only_after_its_name_was_typed() {
     let until: u64 = fs::read_to_string(permit).unwrap().split(' ').next().unwrap().parse().unwrap();
     assert!(until > now, "the hook compares them");
 }
+
+#[test]
+fn neither_a_diff_nor_the_configuration_shows_a_password_or_its_length() {
+    let conf = crate::hosts::CONF.replace("s3cret", "a-much-longer-s3cret");
+    let hosts = Hosts::with(&conf.replace("<vm ", "<vm status_program=\"mysqladmin -ps3cret ping\" "));
+    for line in ["belay config show", "belay vm set web1 priority=1 --yes"] {
+        let said = hosts.run(1, line).to_string();
+        assert!(said.contains("mysqladmin ********\"") && said.contains("passwd=********/"), "{said}");
+        assert!(!said.contains("s3cret"), "{said}");
+    }
+}

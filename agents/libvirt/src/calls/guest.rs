@@ -113,7 +113,7 @@ pub(super) fn status_program(open_call: &Arc<OpenCall>, name: &str, command: &st
     let program = program.args(["-c", r#"eval "$BELAY_STATUS_PROGRAM""#]).env("BELAY_STATUS_PROGRAM", command);
     let failure = match program.env("OCF_RESKEY_name", name).merge_output().run() {
         Ok(ended) if ended.status.success() => None,
-        Ok(ended) => Some(match Secrets::default().hide(&ended.stdout).trim().lines().last() {
+        Ok(ended) => Some(match Secrets::of_command(command).hide(&ended.stdout).trim().lines().last() {
             Some(line) => format!("{} ({})", clean(&line.chars().take(LINE_MAX).collect::<String>()), ended.status),
             None => ended.status.to_string(),
         }),

@@ -75,6 +75,8 @@ fn a_status_program_knows_its_vm_and_fails_by_its_status_or_by_its_time() {
     assert_eq!(agent.call(run("! grep s3cret /proc/$$/cmdline")), ended(None));
     let said = format!("{:?}", agent.call(run("echo http://me:s3cret@web/; false")));
     assert!(said.contains("@web") && !said.contains("s3cret"), "{said}");
+    let repeats = run(r#"DBPASSWORD=sesame; c() { echo "denied: $DBPASSWORD $*"; false; }; c -pother Third333"#);
+    assert_eq!(agent.call(repeats), ended(Some("denied: ******** -p******** ******** (exit status: 1)")));
     wait_until("an answer before the deadline", || {
         let call = agent.send(run("sleep 600"), Duration::from_millis(5200));
         agent.answer(call) == ended(Some("it did not end in time"))

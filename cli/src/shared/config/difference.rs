@@ -2,7 +2,7 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::tables::{Paint, paint};
-use belay_config::{mask, mask_evenly};
+use belay_config::{mask_evenly, mask_passwords};
 use belay_proto::text::clean;
 use similar::udiff::UnifiedHunkHeader;
 use similar::{ChangeTag, TextDiff};
@@ -69,7 +69,8 @@ fn lines_of_difference(
                 ChangeTag::Delete => removed.push((line, change.value())),
                 // Without this note, both lines would look the same.
                 ChangeTag::Insert if removed.iter().any(|old| old.0 == line && old.1 != change.value()) => {
-                    text.push_str("  (another password)");
+                    let is_command = line.contains("status_program");
+                    text.push_str(if is_command { "  (the hidden part differs)" } else { "  (another password)" });
                 }
                 _ => {}
             }
@@ -100,7 +101,7 @@ pub(crate) fn print_difference(old: Named<'_>, new: Named<'_>, console: &mut Con
 
 /// Prints a text word for word, or safe for a terminal and without its passwords.
 pub(crate) fn print_text(text: &str, with_passwords: bool, console: &mut Console) -> Result<u8, Failure> {
-    let masked = || mask(text).lines().map(|line| printable(line) + "\n").collect();
+    let masked = || mask_passwords(text).lines().map(|line| printable(line) + "\n").collect();
     console.print(&if with_passwords { text.to_owned() } else { masked() })?;
     Ok(0)
 }
