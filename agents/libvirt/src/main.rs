@@ -28,6 +28,7 @@ mod emulators;
 mod essential_files;
 mod file_watch;
 mod image_locks;
+mod left_images;
 mod link;
 mod lister;
 mod local_state;
@@ -56,6 +57,7 @@ use clap::Parser;
 use dispatcher::CallDispatcher;
 use domains::Domains;
 use emulators::Emulators;
+use left_images::writer::NoteWriter;
 use link::Link;
 use lister::DomainLister;
 use local_state::LocalStateFiles;
@@ -146,6 +148,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
         is_system,
         paths,
         claim_paths: Paths::default(),
+        note_paths: Paths::default(),
+        note_writer: NoteWriter::start(),
         image_locks: Default::default(),
         silent_storage: Default::default(),
     });

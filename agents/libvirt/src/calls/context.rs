@@ -4,6 +4,7 @@ use super::faults::{failed, is, unless_missing};
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
 use crate::image_locks::ImageLocks;
+use crate::left_images::writer::NoteWriter;
 use crate::link::{CallConnection, Connection, Link};
 use crate::lister::DomainLister;
 use crate::native;
@@ -33,6 +34,9 @@ pub(crate) struct Context {
     /// The lookups for disk claims. A start tolerates a slow one, so it must not mark its folder as hanging in `paths`, where that
     /// would fail this start and those of all other VMs in the folder.
     pub(crate) claim_paths: Paths,
+    /// The lookups for notes about left images. A note can name any path, so it must not mark a folder as hanging in `paths`.
+    pub(crate) note_paths: Paths,
+    pub(crate) note_writer: NoteWriter,
     pub(crate) image_locks: ImageLocks,
     /// When a check last got no answer from each network storage.
     pub(crate) silent_storage: Mutex<BTreeMap<String, Instant>>,

@@ -31,6 +31,9 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
         let definition = definition(&domain)?;
         // Only this text names block jobs.
         let live = definition.running.is_some().then(|| domain.xml_desc(0)).transpose()?;
+        if let Some(live) = &live {
+            context.note_writer.observe(session.connection.connect(), live);
+        }
         Ok((definition, live))
     };
     // It may have ended meanwhile, and libvirt has forgotten it.

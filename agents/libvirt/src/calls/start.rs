@@ -13,6 +13,7 @@ use super::faults::{failed, refused, unless_missing};
 use super::start_disks::StartDisks;
 use super::{claims, definition, disks, needs};
 use crate::dispatcher::OpenCall;
+use crate::left_images::check::refuse_outdated;
 use crate::log::log;
 use crate::native;
 use belay_config::definition::VmDefinition;
@@ -111,6 +112,7 @@ fn prepare_disks<'a>(
         return Ok(ControlFlow::Break(Answer::NeedsDisks(needed)));
     }
     disks::check(&session.context.paths, definition, vm.local_state)?;
+    refuse_outdated(&session.context.note_paths, definition, &start_disks.drives, vm.local_state).map_err(failed)?;
     start_disks.remove_stale_locks()?;
     Ok(ControlFlow::Continue(start_disks))
 }
@@ -172,6 +174,11 @@ fn create(session: &Session<'_>, vm: &Vm<'_>, disks: &StartDisks<'_>, patient: b
         // The deadline may have passed, and another host may start the domain.
         Ok(domain) => open_call.in_libvirt("starting the domain", || {
             let booted = disks.while_they_answer(|| boot(&domain, vm.local_state.resumes))?;
+            if booted.is_ok()
+                && let Ok(live) = domain.xml_desc(0)
+            {
+                context.note_writer.observe(connection.connect(), &live);
+            }
             Ok(booted.inspect(|_| tell_definition(context, name, &domain, None)))
         })??,
         Err(error) => Err(error),

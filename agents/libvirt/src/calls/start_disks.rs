@@ -30,6 +30,8 @@ pub(super) struct StartDisks<'a> {
     session: &'a Session<'a>,
     name: &'a str,
     former: FormerHosts,
+    /// All its images, with volumes resolved.
+    pub(super) drives: Vec<Drive>,
     /// The files and devices that it writes to.
     images: Vec<String>,
     /// Its network disks, each with whether the domain is the only writer.
@@ -41,18 +43,19 @@ impl<'a> StartDisks<'a> {
         session.context.image_locks.forget(name);
         session.ask("looking its disks up", |connect| {
             let (mut images, mut probes) = (Vec::new(), Vec::new());
-            for drive in lookup::resolved(connect, Drive::all(xml)) {
+            let drives = lookup::resolved(connect, Drive::all(xml));
+            for drive in &drives {
                 let is_exclusive = drive.writable && !drive.shareable;
                 probes.extend(drive.network_disk().map(|disk| (Probe::new(connect, disk), is_exclusive)));
-                if let (Location::Path(path), true) = (drive.location, is_exclusive) {
-                    images.push(path);
+                if let (Location::Path(path), true) = (&drive.location, is_exclusive) {
+                    images.push(path.clone());
                 }
             }
             let mut former = had.former_hosts.as_deref().cloned().unwrap_or_default();
             if had.ran_here && !probes.is_empty() {
                 former.last.extend(belay_system::address::of_this_host());
             }
-            Ok(Self { session, name, former, images, probes: Arc::new(probes) })
+            Ok(Self { session, name, former, drives, images, probes: Arc::new(probes) })
         })
     }
 

@@ -13,6 +13,7 @@ mod guest;
 mod guest_events;
 mod hang;
 mod image_locks;
+mod left_images;
 mod libvirtd;
 mod local_state;
 mod network_disks;

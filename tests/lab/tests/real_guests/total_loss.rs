@@ -34,8 +34,7 @@ pub(super) fn and_restore(cluster: &Cluster, is_back: impl FnOnce() -> Result<()
     lab.power_on()?;
     until("the new cluster is complete", PATIENCE, || cluster.clustat(first).ok().filter(|it| it.online.len() == 3))?;
     // A restored copy of the storage has another identity.
-    first.must(&format!("rm {SHARED}/.belay-storage"))?;
-    eprint!("{}", first.must(&format!("belay restore {SHARED}/lab.belay --yes --disks-are-current"))?);
+    eprint!("{}", first.must(&format!("rm {SHARED}/.belay-storage && belay restore {SHARED}/lab.belay --yes"))?);
     is_back()?;
     first.must("clustat | grep 'count1 .*disabled'")?;
     ensure!(lab.boots("count1")? == boots, "count1 has started although it was disabled");

@@ -1,0 +1,86 @@
+//! Refuses a start from an image that the VM has left.
+
+use super::note::{Image, Note, Successor, note_path};
+use crate::paths::Paths;
+use crate::qcow2::IMAGES_MAX;
+use belay_config::definition::{Drive, Location, VmDefinition};
+use belay_proto::local_state::LocalState;
+use belay_proto::text::word;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+/// `drives` are those of `vm`, with their volumes resolved. The error says how to go on.
+pub(crate) fn refuse_outdated(
+    paths: &Paths,
+    vm: &VmDefinition,
+    drives: &[Drive],
+    had: &LocalState,
+) -> Result<(), String> {
+    for drive in drives.iter().filter(|drive| drive.writable && !drive.shareable && !drive.optional) {
+        let Location::Path(path) = &drive.location else { continue };
+        let source = vm.disks.iter().find(|disk| disk.target == drive.target).and_then(|disk| disk.source.as_ref());
+        let last = had.disks.iter().find(|known| known.target == drive.target);
+        let same = last.filter(|known| known.now == source.map(ToString::to_string));
+        // A cluster in which the VM has run knows better than any note, unless the definition has got another image since.
+        let is_recovery = had.ran_here || had.ran_on.is_some() && last == same;
+        if is_recovery || same.is_some_and(|known| known.facts.chosen) {
+            continue;
+        }
+        let image = look(paths, path).ok_or_else(|| format!("the storage of {path} does not answer"))?;
+        let note = word(&note_path(&image.real).to_string_lossy());
+        let Some((successor, is_missing)) = last_successor(paths, vm, image) else { continue };
+
+        // `belay vm use-disk` only replaces one path by another, in a disk that the cluster knows.
+        let can_choose = same.is_some() && source.is_some_and(|source| source.kind == "file");
+        let use_disk =
+            |image: &str| format!("belay vm use-disk {} {} {}", word(&vm.name), word(&drive.target), word(image));
+        let keep = match successor.format.as_str() {
+            format @ ("qcow2" | "raw") if can_choose && successor.image.starts_with('/') => {
+                format!("run: {} --format {format}", use_disk(&successor.image))
+            }
+            _ => "name it in the VM's definition".to_owned(),
+        };
+        return Err(format!(
+            "disk {} is outdated: a note beside {path} says that the VM went on with {}{}. To keep what was written since, make \
+             sure that this image belongs to the VM, and {keep}. To go back to the old image and lose that: {}",
+            drive.target,
+            word(&successor.image),
+            if is_missing { ", which is missing on this host" } else { "" },
+            if can_choose { use_disk(path) } else { format!("rm {note}") },
+        ));
+    }
+    Ok(())
+}
+
+/// `None` if the storage hangs. After any other error nothing is known of the image, and QEMU reports what is wrong with it.
+fn look(paths: &Paths, path: &str) -> Option<Image> {
+    let own = PathBuf::from(path);
+    paths.within_time(Path::new(path), move || Image::at(&own).unwrap_or_default())
+}
+
+/// Follows the notes from image to image. Returns the last successor, and whether it is missing.
+fn last_successor(paths: &Paths, vm: &VmDefinition, mut image: Image) -> Option<(Successor, bool)> {
+    let is_original = image.note.as_ref()?.stamp.inode == image.stamp?.inode;
+    let (mut last, mut seen) = (None, BTreeSet::from([image.real.clone()]));
+    while seen.len() < IMAGES_MAX
+        && let Some(note) = image.note.take().filter(|note| note.successor.is_of(vm))
+    {
+        let name = &note.successor.image;
+        let next = if name.starts_with('/') { look(paths, name).unwrap_or_default() } else { Image::default() };
+        if !still_holds(&note, &image, &next) || !seen.insert(next.real.clone()) {
+            break;
+        }
+        (last, image) = (Some(note.successor), next);
+    }
+    // Backup tools copy an image, perhaps with its note, while the VM writes to a temporary overlay. Such a copy is all that is left
+    // once it is restored. Beside the original, a missing successor more likely means that its storage is not mounted yet.
+    (is_original || !image.is_missing).then_some((last?, image.is_missing))
+}
+
+/// An image that has changed since its note was committed to, copied back or created anew, perhaps while the VM was off. That
+/// voids the note, unless the successor was written even later: QEMU may still write to an image while it closes it.
+fn still_holds(note: &Note, image: &Image, successor: &Image) -> bool {
+    image.stamp.is_none_or(|now| {
+        now.written == note.stamp.written || successor.stamp.is_some_and(|next| next.written > now.written)
+    })
+}

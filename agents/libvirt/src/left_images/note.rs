@@ -1,0 +1,122 @@
+//! The note beside an image that a VM has left: `.belay-left.web1.qcow2` for `web1.qcow2`.
+//!
+//! Like `.belay-storage`, it is a symbolic link to nowhere. It appears together with its content, the kernel limits its size,
+//! reading it opens no file, and libvirt's storage pools do not show it as a volume.
+//!
+//! All access here can hang and can change the thread's user, so call it through [`Paths::within_time`](crate::paths::Paths).
+
+use crate::direct_read::as_root_or_owner;
+use belay_config::definition::VmDefinition;
+use belay_proto::text::clean;
+use serde::{Deserialize, Serialize};
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+const NAME_PREFIX: &str = ".belay-left.";
+/// JSON follows. Because of the slash, a program that follows the link gets "not found", and never "name too long".
+const CONTENT_PREFIX: &str = "belay-note-1/";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Note {
+    pub(super) successor: Successor,
+    /// The image as it was when the note was written.
+    pub(super) stamp: Stamp,
+}
+
+/// The image with which a VM went on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Successor {
+    pub(super) vm: String,
+    pub(super) uuid: Option<String>,
+    /// An absolute path, or the description of a network disk.
+    pub(super) image: String,
+    pub(super) format: String,
+}
+
+impl Successor {
+    /// The UUID outlasts a rename, but a definition need not have one.
+    pub(super) fn is_of(&self, vm: &VmDefinition) -> bool {
+        if vm.uuid.is_some() { self.uuid == vm.uuid } else { self.vm == vm.name }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stamp {
+    /// Seconds and nanoseconds.
+    pub(super) written: (i64, i64),
+    pub(super) inode: u64,
+}
+
+/// What the storage has at the path of an image.
+#[derive(Debug, Default)]
+pub(super) struct Image {
+    /// The path after resolving symlinks, so that all names of an image lead to one note.
+    pub(super) real: PathBuf,
+    pub(super) is_missing: bool,
+    /// Only a regular file has one.
+    pub(super) stamp: Option<Stamp>,
+    pub(super) note: Option<Note>,
+}
+
+impl Image {
+    pub(super) fn at(path: &Path) -> io::Result<Self> {
+        as_root_or_owner(path, || {
+            let real = unless_missing(path.canonicalize())?.unwrap_or_else(|| path.to_owned());
+            let metadata = unless_missing(real.metadata())?;
+            let file = metadata.as_ref().filter(|metadata| metadata.is_file());
+            let stamp = file.map(|file| Stamp { written: (file.mtime(), file.mtime_nsec()), inode: file.ino() });
+            Ok(Self { note: read(&note_path(&real)), is_missing: metadata.is_none(), stamp, real })
+        })
+    }
+
+    /// Replaces the note, or removes it.
+    pub(super) fn set_note(&self, note: Option<&Note>) -> io::Result<()> {
+        if self.note.as_ref() == note {
+            return Ok(());
+        }
+        let (path, folder) = (note_path(&self.real), self.real.parent().unwrap_or(&self.real));
+        as_root_or_owner(&self.real, || {
+            unless_missing(fs::remove_file(&path))?;
+            if let Some(note) = note {
+                symlink(format!("{CONTENT_PREFIX}{}", serde_json::to_string(note)?), &path)?;
+                remove_orphans(folder, &note.successor);
+            }
+            File::open(folder)?.sync_all()
+        })
+    }
+}
+
+pub(super) fn note_path(image: &Path) -> PathBuf {
+    let mut name = OsString::from(NAME_PREFIX);
+    name.push(image.file_name().unwrap_or_default());
+    image.with_file_name(name)
+}
+
+/// Anything but a well-formed note is ignored. The name of the successor ends up in messages, so it must be printable.
+fn read(path: &Path) -> Option<Note> {
+    let content = fs::read_link(path).ok()?;
+    let note: Note = serde_json::from_str(content.to_str()?.strip_prefix(CONTENT_PREFIX)?).ok()?;
+    (clean(&note.successor.image) == note.successor.image).then_some(note)
+}
+
+/// Removes this VM's notes about deleted images. A nightly backup with a temporary overlay would otherwise leave one each night.
+fn remove_orphans(folder: &Path, own: &Successor) {
+    for entry in folder.read_dir().into_iter().flatten().flatten() {
+        if let Some(image) = entry.file_name().to_str().and_then(|name| name.strip_prefix(NAME_PREFIX))
+            && read(&entry.path()).is_some_and(|note| note.successor.uuid == own.uuid)
+            && matches!(unless_missing(folder.join(image).symlink_metadata()), Ok(None))
+        {
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

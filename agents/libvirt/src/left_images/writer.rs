@@ -1,0 +1,127 @@
+//! Keeps the notes in step with the disks of running domains.
+//!
+//! This has its own thread, because a disk is often moved away from storage that is failing, and the news about the new disk must
+//! reach the cluster at once. A note that cannot be written is retried when the daemon next reads the domain, which it does regularly.
+
+use super::note::{Image, Note, Successor};
+use crate::log::log;
+use crate::lookup;
+use crate::paths::Paths;
+use crate::threads::spawn;
+use belay_config::definition::{Drive, Location, VmDefinition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use virt::connect::Connect;
+
+pub(crate) struct NoteWriter(mpsc::Sender<(VmDefinition, Vec<Drive>)>);
+
+impl NoteWriter {
+    pub(crate) fn start() -> Self {
+        let (sender, seen) = mpsc::channel::<(VmDefinition, Vec<Drive>)>();
+        spawn("left images", move || {
+            // With the agent's other `Paths`, a slow write would mark its folder as hanging, and fail the starts there.
+            let (paths, mut domains) = (Paths::default(), BTreeMap::<_, Tracked>::new());
+            for (vm, drives) in seen {
+                domains.entry(vm.uuid.clone()).or_default().update(&paths, &vm, &drives);
+            }
+        });
+        Self(sender)
+    }
+
+    /// Takes the live XML of a running domain, and does not wait for the storage.
+    pub(crate) fn observe(&self, connect: &Connect, live: &str) {
+        if let Ok(vm) = VmDefinition::read(live) {
+            let _ = self.0.send((vm, lookup::resolved(connect, Drive::all(live))));
+        }
+    }
+}
+
+/// What is remembered of a domain, also while it is off, because it may start again with another image.
+#[derive(Default)]
+struct Tracked {
+    /// The images that it wrote to and that have no note yet, each with the name of its disk.
+    written: BTreeMap<String, String>,
+    /// The images for which a failure was logged.
+    warned: BTreeSet<String>,
+}
+
+enum Role {
+    /// The domain writes to the image, so any note is obsolete.
+    Active,
+    /// The domain was seen writing to the image, and no longer does.
+    Left(Successor),
+    /// The image is in a backing chain. This also finds snapshots that were made while no agent ran.
+    Backing(Successor),
+}
+
+impl Tracked {
+    fn update(&mut self, paths: &Paths, vm: &VmDefinition, drives: &[Drive]) {
+        let active = || drives.iter().filter(|drive| drive.writable && !drive.shareable);
+        let successor = |target: &str| {
+            let drive = active().find(|drive| drive.target == target)?;
+            let image = path_of(drive).cloned().or_else(|| Some(drive.network_disk()?.to_string()))?;
+            Some(Successor { vm: vm.name.clone(), uuid: vm.uuid.clone(), image, format: drive.format.clone() })
+        };
+        let now: BTreeMap<String, String> =
+            active().filter_map(|drive| Some((path_of(drive)?.clone(), drive.target.clone()))).collect();
+        for (path, target) in std::mem::replace(&mut self.written, now.clone()) {
+            if !now.contains_key(&path)
+                && let Some(successor) = successor(&target)
+                && !self.record(paths, vm, &path, Role::Left(successor))
+            {
+                self.written.insert(path, target);
+            }
+        }
+        for drive in drives.iter().filter(|drive| !drive.writable) {
+            if let Some((path, successor)) = path_of(drive).zip(successor(&drive.target)) {
+                self.record(paths, vm, path, Role::Backing(successor));
+            }
+        }
+        // These come last, because a path that the domain has left may be a symlink to one of them.
+        for path in now.keys() {
+            self.record(paths, vm, path, Role::Active);
+        }
+    }
+
+    /// Returns whether the note is up to date now.
+    fn record(&mut self, paths: &Paths, vm: &VmDefinition, path: &str, role: Role) -> bool {
+        // Templates are often on read-only storage, and other checks report the storage of an active image.
+        let (own, is_worth_a_warning) = (PathBuf::from(path), matches!(role, Role::Left(_)));
+        let why = match paths.within_time(Path::new(path), move || write(&own, role)) {
+            Some(Ok(())) => {
+                self.warned.remove(path);
+                return true;
+            }
+            Some(Err(error)) => error.to_string(),
+            None => "its storage does not answer".to_owned(),
+        };
+        if is_worth_a_warning && self.warned.insert(path.to_owned()) {
+            log!(
+                "warning: cannot note beside {path} that {} has left this image: {why}. An older backup of the cluster would \
+                 start the VM from it, so make a new one with belay backup",
+                vm.name
+            );
+        }
+        false
+    }
+}
+
+fn write(path: &Path, role: Role) -> io::Result<()> {
+    let image = Image::at(path)?;
+    let Some(stamp) = image.stamp else { return Ok(()) };
+    let belongs_to_another = |own: &Successor| {
+        image.note.as_ref().is_some_and(|note| note.successor.uuid != own.uuid && note.stamp.written == stamp.written)
+    };
+    match role {
+        Role::Active => image.set_note(None),
+        // The clones of a template would otherwise overwrite each other's note for ever.
+        Role::Backing(successor) if belongs_to_another(&successor) => Ok(()),
+        Role::Left(successor) | Role::Backing(successor) => image.set_note(Some(&Note { successor, stamp })),
+    }
+}
+
+fn path_of(drive: &Drive) -> Option<&String> {
+    if let Location::Path(path) = &drive.location { Some(path) } else { None }
+}

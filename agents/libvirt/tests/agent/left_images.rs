@@ -1,0 +1,224 @@
+//! A cluster that was restored from an older backup does not start a domain from an image that the domain has left.
+
+use crate::agent::{Agent, stop, wait_until};
+use crate::embedded::Embedded;
+use crate::guest::{uuid, with_disk};
+use crate::libvirtd::{Host, path};
+use belay_proto::agent::{Answer, CallKind};
+use belay_proto::disks::{DiskFacts, KnownDisk};
+use belay_proto::local_state::LocalState;
+use std::fs;
+use std::os::unix::fs::{chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// A domain that runs on the image `old`. The path `new` is in another folder.
+struct Scene {
+    agent: Agent,
+    host: Host,
+    old: PathBuf,
+    new: PathBuf,
+    hypervisor: Embedded,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let hypervisor = Embedded::new();
+        let host = Host::new(&hypervisor, "belay-a");
+        let [old, new] = ["old", "new"].map(|folder| {
+            fs::create_dir(hypervisor.dir().join(folder)).expect("a folder");
+            hypervisor.dir().join(folder).join("web1.qcow2")
+        });
+        create(&old);
+        let mut agent = host.agent();
+        agent.start_domain("web1", &xml(&old));
+        Self { agent, host, old, new, hypervisor }
+    }
+
+    fn snapshot(&self, to: &Path) {
+        let disk = format!("vda,file={}", path(to));
+        self.host.virsh(&["snapshot-create-as", "web1", "--disk-only", "--no-metadata", "--diskspec", &disk]);
+    }
+
+    fn copy(&self, to: &Path) {
+        self.host.virsh(&["blockcopy", "web1", "vda", path(to), "--transient-job", "--pivot"]);
+    }
+
+    /// Reads the definition, as the daemon does after each change, until the notes say that the domain has moved.
+    fn noted(&mut self, from: &Path, to: &Path) {
+        wait_until("note", || {
+            self.agent.call(CallKind::Definition { name: "web1".into() }).expect("a definition");
+            fs::read_link(note(from)).is_ok_and(|text| path(&text).contains(path(to))) && !note(to).is_symlink()
+        });
+    }
+
+    /// Starts the domain after libvirt and the agent have forgotten all about it.
+    fn start(&mut self, image: &Path, local_state: LocalState) -> Result<(), String> {
+        self.stop();
+        let _ = self.host.virsh_command(&["undefine", "web1"]).output();
+        self.agent = self.host.agent();
+        let answer = self.agent.call(CallKind::Start { name: "web1".into(), xml: xml(image).into(), local_state });
+        let answer = answer.map_err(|fault| fault.message)?;
+        assert!(matches!(answer, Answer::Started { already: false, .. }), "{answer:?}");
+        Ok(())
+    }
+
+    fn restore(&mut self, image: &Path) -> Result<(), String> {
+        self.start(image, knows(image, false))
+    }
+
+    fn assert_refused(&mut self, image: &Path, successor: &Path) {
+        let error = self.restore(image).expect_err("the image is outdated");
+        assert!(error.contains(&format!("belay vm use-disk web1 vda {} --format qcow2", path(successor))), "{error}");
+        assert!(self.agent.list().is_empty());
+    }
+
+    fn stop(&mut self) {
+        self.agent.call(stop("web1", 0, true)).expect("it stops");
+    }
+}
+
+fn run(command: &mut Command) {
+    assert!(command.status().expect("it runs").success(), "{command:?}");
+}
+
+fn create(image: &Path) {
+    run(Command::new("qemu-img").args(["create", "-q", "-f", "qcow2", path(image), "8M"]));
+}
+
+fn xml(image: &Path) -> String {
+    with_disk("web1", image, "").replace("type='raw'", "type='qcow2'")
+}
+
+fn note(image: &Path) -> PathBuf {
+    image.with_file_name(format!(".belay-left.{}", image.file_name().expect("a name").display()))
+}
+
+/// What a restored cluster sends with a start. The image is `chosen` after `belay vm use-disk`.
+fn knows(image: &Path, chosen: bool) -> LocalState {
+    let (now, facts) = (Some(format!("file {}", path(image))), DiskFacts { chosen, ..DiskFacts::default() });
+    let disk = KnownDisk { target: "vda".into(), was: now.clone(), now, element: None, format: None, facts };
+    LocalState { disks: vec![disk].into(), ..LocalState::default() }
+}
+
+fn failover(image: &Path) -> LocalState {
+    LocalState { ran_on: Some("node1".into()), ..knows(image, false) }
+}
+
+#[test]
+fn the_base_of_a_snapshot_in_another_folder_is_refused_until_it_is_chosen() {
+    let mut scene = Scene::new();
+    let (old, new, link) = (scene.old.clone(), scene.new.clone(), scene.hypervisor.dir().join("link"));
+    scene.agent.kill();
+    scene.snapshot(&new);
+    scene.agent = scene.host.agent();
+    scene.noted(&old, &new);
+    scene.assert_refused(&old, &new);
+    symlink(&old, &link).expect("a link");
+    scene.assert_refused(&link, &new);
+    for added_again_or_edited in [LocalState::default(), failover(&new)] {
+        let error = scene.start(&old, added_again_or_edited).expect_err("the image is outdated");
+        assert!(error.ends_with(&format!("rm {}", path(&note(&old)))), "{error}");
+    }
+    scene.host.virsh(&["pool-create-as", "old", "dir", "--target", path(old.parent().expect("a folder"))]);
+    assert!(!scene.host.virsh(&["vol-list", "old"]).contains(".belay-left"));
+
+    assert_eq!(scene.start(&new, knows(&new, true)), Ok(()));
+    assert_eq!(scene.start(&old, knows(&old, true)), Ok(()));
+    wait_until("removal of the note", || !note(&old).is_symlink());
+}
+
+#[test]
+fn the_source_of_a_block_copy_is_refused_but_never_in_a_failover() {
+    let mut scene = Scene::new();
+    let (old, new, newest) = (scene.old.clone(), scene.new.clone(), scene.new.with_extension("third"));
+    for (from, to) in [(&old, &new), (&new, &newest)] {
+        scene.copy(to);
+        scene.noted(from, to);
+    }
+    for deleted in [&new, &newest] {
+        scene.assert_refused(&old, &newest);
+        fs::remove_file(deleted).expect("an image");
+    }
+    assert!(scene.restore(&old).is_err_and(|error| error.contains("missing on this host")));
+    assert_eq!(scene.start(&old, failover(&old)), Ok(()));
+}
+
+#[test]
+fn an_image_is_current_again_after_a_commit_or_a_copy_back() {
+    let mut scene = Scene::new();
+    let (old, new, overlay) = (scene.old.clone(), scene.new.clone(), scene.new.with_extension("overlay"));
+    scene.snapshot(&overlay);
+    scene.noted(&old, &overlay);
+    scene.host.virsh(&["blockcommit", "web1", "vda", "--active", "--pivot"]);
+    scene.noted(&overlay, &old);
+    scene.assert_refused(&overlay, &old);
+    assert_eq!(scene.restore(&old), Ok(()));
+    fs::remove_file(&overlay).expect("an image");
+
+    scene.copy(&new);
+    scene.noted(&old, &new);
+    fs::remove_file(&old).expect("an image");
+    scene.copy(&old);
+    scene.noted(&new, &old);
+    wait_until("removal of the deleted overlay's note", || !note(&overlay).is_symlink());
+    assert_eq!(scene.restore(&old), Ok(()));
+}
+
+#[test]
+fn a_note_holds_neither_for_a_new_file_nor_for_a_copy_without_its_overlay() {
+    let mut scene = Scene::new();
+    let (old, new, saved) = (scene.old.clone(), scene.new.clone(), scene.hypervisor.dir().join("saved"));
+    scene.snapshot(&new);
+    scene.noted(&old, &new);
+    run(Command::new("cp").arg("-a").args([old.parent().expect("a folder"), &saved]));
+    scene.assert_refused(&saved.join("web1.qcow2"), &new);
+    create(&old);
+    assert_eq!(scene.restore(&old), Ok(()));
+    fs::remove_file(&new).expect("an image");
+    assert_eq!(scene.restore(&saved.join("web1.qcow2")), Ok(()));
+}
+
+#[test]
+fn a_damaged_circular_or_foreign_note_is_ignored() {
+    let mut scene = Scene::new();
+    let (old, new) = (scene.old.clone(), scene.new.clone());
+    scene.copy(&new);
+    scene.noted(&old, &new);
+    scene.assert_refused(&old, &new);
+    let text = path(&fs::read_link(note(&old)).expect("a note")).to_owned();
+    let (own, other) = (uuid("web1"), uuid("web2"));
+    for (good, bad) in [("}", ""), (path(&new), path(&old)), (path(&new), r"/\u001b[2J"), (&own, &other)] {
+        scene.stop();
+        let _ = fs::remove_file(note(&old));
+        symlink(text.replace(good, bad), note(&old)).expect("a link");
+        assert_eq!(scene.restore(&old), Ok(()), "{bad}");
+    }
+}
+
+#[test]
+fn a_note_is_written_as_the_owner_of_the_folder_once_the_storage_is_writable() {
+    let mut scene = Scene::new();
+    let (old, new, log) = (scene.old.clone(), scene.new.clone(), scene.hypervisor.dir().join("agent.log"));
+    let folder = old.parent().expect("a folder");
+    chown(folder, Some(4711), Some(4711)).expect("another owner");
+    // Without this capability, root cannot write to the folder of another user, as with root_squash.
+    let mut command = scene.host.inside("setpriv");
+    command.args([
+        "--bounding-set=-dac_override",
+        "--inh-caps=-dac_override",
+        env!("CARGO_BIN_EXE_belay-agent-libvirt"),
+    ]);
+    command.args(["--uri", &scene.host.uri()]).stderr(fs::File::create(&log).expect("a file"));
+    scene.agent = Agent::spawn(command);
+    let read = || CallKind::Definition { name: "web1".into() };
+    wait_until("definition", || scene.agent.call(read()).is_ok());
+    scene.copy(&new);
+    run(scene.host.inside("mount").args(["-o", "bind,ro", path(folder), path(folder)]));
+    scene.agent.call(read()).expect("a definition");
+    wait_until("warning", || fs::read_to_string(&log).expect("a log").contains("cannot note beside"));
+    run(scene.host.inside("umount").args(["--lazy", path(folder)]));
+    scene.noted(&old, &new);
+    assert_eq!(std::os::unix::fs::MetadataExt::uid(&note(&old).symlink_metadata().expect("a note")), 4711);
+    scene.assert_refused(&old, &new);
+}
