@@ -202,15 +202,14 @@ fn saved_with_disk(storage: &std::path::Path) -> (Hosts, String) {
 }
 
 #[test]
-fn a_restored_vm_stays_disabled_unless_its_disks_are_confirmed() {
+fn a_restore_with_yes_lists_the_disks_and_leaves_their_vms_enabled() {
     let storage = tempfile::tempdir().unwrap();
     let (_lost, file) = saved_with_disk(storage.path());
-    for (option, status, is_disabled) in [("", 237, true), (" --disks-are-current", 0, false)] {
-        let (rebuilt, _) = new_cluster();
-        let said = rebuilt.run(1, &format!("belay restore {file} --yes{option}"));
-        assert_eq!(rebuilt.run(1, "belay vm list --json").out.contains(r#""state":"disabled""#), is_disabled, "{said}");
-        assert!(said.status == status && said.out.contains("web1.img  (last written 2"), "{said}");
-    }
+    let (rebuilt, _) = new_cluster();
+    let said = rebuilt.run(1, &format!("belay restore {file} --yes"));
+    assert!(said.status == 0 && said.out.contains("web1.img  (last written 2"), "{said}");
+    assert!(said.out.contains("Belay tries to start vm:web1"), "{said}");
+    assert!(!rebuilt.run(1, "belay vm list --json").out.contains(r#""state":"disabled""#), "{said}");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //!
 //! A backup knows nothing of what happened after it. A VM may since have moved on to a snapshot or a copy of its disk, have got
 //! another disk, or have been disabled or removed. A start from the saved disks would then lose data, and would ruin each newer
-//! image that is based on them (S15 in ARCHITECTURE.md). The storage cannot rule that out: the successor of an image can be
-//! anywhere, and block devices and network disks have no modification time.
+//! image that is based on them (S15 in ARCHITECTURE.md). The libvirt agent refuses an image beside which a host has noted a
+//! successor, but not every such change leaves a note.
 
 use crate::shared::console::Console;
 use crate::shared::times::to_the_second;

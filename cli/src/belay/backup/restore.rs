@@ -18,6 +18,7 @@ use belay_proto::{Code, DefinitionText, ServiceName};
 use clap::Args;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -37,23 +38,20 @@ again. What was disabled, stopped or failed is disabled, and what was frozen
 stays frozen.
 
 A VM may have got other disks since the backup, for example by a snapshot. So
-the command lists the disks, and asks whether they are current. Without that
-confirmation, which --yes does not give, the VMs are restored as disabled, and
-the exit status is 237.
+the command lists the disks, and at a terminal asks whether they are current.
+Even with --yes, a VM does not start from an image that it is known to have
+left: belay status then names the newer one.
 
 Examples:
   belay restore alpha.belay
   belay restore alpha.belay --disabled         start nothing
-  gpg --decrypt alpha.belay.gpg | belay restore - --yes --disks-are-current")]
+  gpg --decrypt alpha.belay.gpg | belay restore - --yes")]
 pub(in crate::belay) struct Restore {
     /// A file of belay backup, or - for a pipe
     file: PathBuf,
     /// Leave all VMs and services disabled, for a trial or while disks are missing
     #[arg(long)]
     disabled: bool,
-    /// Confirm that each VM still has the disks that --dry-run lists, and may start from them
-    #[arg(long)]
-    disks_are_current: bool,
     /// Restore even if a host of the old cluster answers a ping and is not part of this one
     #[arg(long)]
     ignore_old_hosts: bool,
@@ -70,7 +68,8 @@ struct Restored {
     changed: bool,
     version: u64,
     starts: Vec<ServiceName>,
-    /// The VMs that are disabled only because nobody has confirmed their disks.
+    /// The VMs that are disabled only because the administrator answered that the disks are not current.
+    #[serde(skip)]
     unconfirmed: Vec<ServiceName>,
 }
 
@@ -115,15 +114,15 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
     Ok(if result.unconfirmed.is_empty() { 0 } else { Code::Warning.exit_status() })
 }
 
-/// Shows the disks, and returns the VMs whose disks nobody has confirmed. `--yes` is no confirmation, because it is typed before
-/// the list is shown.
+/// Shows the disks, and returns their VMs if the administrator says that they are not current. Only a person is asked, because a
+/// script that pipes in one answer means it for the final question.
 fn confirm(disks: disks::Disks, options: &Restore, console: &mut Console) -> Result<Vec<ServiceName>, Failure> {
     if disks.is_empty() {
         return Ok(Vec::new());
     }
     console.print_plain(&disks::preview(&disks, console))?;
-    let asks = console.terminal && !options.approval.yes && !options.approval.dry_run;
-    let are_current = options.disks_are_current || asks && confirmed("\nAre all of these disks current?", console)?;
+    let asks = console.terminal && std::io::stdin().is_terminal() && !options.approval.yes && !options.approval.dry_run;
+    let are_current = !asks || confirmed("\nAre all of these disks current?", console)?;
     Ok(if are_current { Vec::new() } else { disks.into_keys().collect() })
 }
 
@@ -144,7 +143,7 @@ fn announce(saved: &SavedCluster, result: &Restored, console: &mut Console) -> R
     if !result.unconfirmed.is_empty() {
         let names: Vec<&str> = result.unconfirmed.iter().map(ServiceName::as_str).collect();
         console.print_error(&plain(&format!(
-            "warning: these VMs are restored as disabled, because their disks were not confirmed (--disks-are-current): {}. \
+            "warning: these VMs are restored as disabled, because their disks were not confirmed: {}. \
              Correct an outdated disk with belay vm use-disk NAME DISK FILE, and then start each VM with: belay enable NAME",
             names.join(", ")
         )));
