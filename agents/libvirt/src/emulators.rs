@@ -4,7 +4,7 @@
 //! It searches only in the hypervisor's own run directory, because several embedded hypervisors on one machine can have
 //! domains with the same name.
 
-use belay_agent_libvirt::emulator::{embed_root, identity};
+use belay_agent_libvirt::emulator::{embed_root, identity, run_dir};
 use belay_system::process::Pidfd;
 use std::collections::BTreeSet;
 use std::fs;
@@ -39,15 +39,7 @@ pub(crate) struct Emulator {
 
 impl Emulators {
     pub(crate) fn of(uri: &str) -> Self {
-        let session = || std::env::var_os("XDG_RUNTIME_DIR").map(|dir| Path::new(&dir).join("libvirt/qemu/run"));
-        let (base, _) = uri.split_once('?').unwrap_or((uri, ""));
-        let run_dir = match base {
-            "qemu:///system" | "qemu+unix:///system" => Some(PathBuf::from("/run/libvirt/qemu")),
-            "qemu:///session" | "qemu+unix:///session" => session(),
-            "qemu:///embed" => embed_root(uri).map(|root| root.join("run/qemu")),
-            _ => None,
-        };
-        Self { run_dir, embedded: base == "qemu:///embed" }
+        Self { run_dir: run_dir(uri), embedded: embed_root(uri).is_some() }
     }
 
     /// Whether this hypervisor's domains are processes of this machine. If so, a domain without a process does not run.

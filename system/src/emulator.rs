@@ -1,6 +1,19 @@
 //! Parses the arguments of an emulator, and the URI of its hypervisor.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+/// The folder with the pid files of a hypervisor's emulators. `None` if it is on another machine, or has no processes.
+#[must_use]
+pub fn run_dir(uri: &str) -> Option<PathBuf> {
+    let session = || std::env::var_os("XDG_RUNTIME_DIR").map(|dir| Path::new(&dir).join("libvirt/qemu/run"));
+    let (base, _) = uri.split_once('?').unwrap_or((uri, ""));
+    match base {
+        "qemu:///system" | "qemu+unix:///system" => Some(PathBuf::from("/run/libvirt/qemu")),
+        "qemu:///session" | "qemu+unix:///session" => session(),
+        "qemu:///embed" => embed_root(uri).map(|root| root.join("run/qemu")),
+        _ => None,
+    }
+}
 
 /// The root directory that a `qemu:///embed` URI names.
 #[must_use]
