@@ -255,6 +255,7 @@ impl Shell {
         while !self.ended {
             let deadline = self.leaving.as_ref().map(|leaving| leaving.deadline);
             let warns_in = self.watchdog.warns_in();
+            let overdue = self.watchdog.overdue_at().map(Instant::from_std);
             tokio::select! {
                 event = self.ring.next() => self.ring_events(event),
                 event = self.writes.confirmed() => self.step(event),
@@ -279,6 +280,7 @@ impl Shell {
                 }
                 () = tokio::time::sleep_until(self.wake) => self.step(Event::Timer),
                 () = tokio::time::sleep(warns_in.unwrap_or_default()), if warns_in.is_some() => self.reset_is_near(),
+                () = tokio::time::sleep_until(overdue.unwrap_or(self.wake)), if overdue.is_some() => self.reset_is_overdue(),
                 _ = pulse.tick() => self.pulse(),
                 _ = sources.term.recv() => self.told_to_end("SIGTERM"),
                 _ = sources.int.recv() => self.told_to_end("SIGINT"),

@@ -3,7 +3,7 @@
 
 use super::{Shell, systemd, terminals};
 use crate::settings::RingKind;
-use crate::watchdog::{Need, note};
+use crate::watchdog::{Need, note, outlived};
 use belay_config::model::WatchdogUse;
 use belay_engine::node::Event;
 use belay_proto::entry::What;
@@ -116,6 +116,25 @@ impl Shell {
         tracing::error!("{text}");
         terminals::tell(&format!("Belay: {text}"));
         note::write(&self.settings.state_dir, &self.node.identity().boot, &reason);
+    }
+
+    /// The watchdog should have reset this host by now, and the other hosts assume that it has.
+    pub(super) fn reset_is_overdue(&mut self) {
+        self.watchdog.note_outlived();
+        let state = self.node.state();
+        let services = state.config().into_iter().flat_map(|config| config.services.values());
+        let uris = services.filter_map(|service| service.kind.agent_uri()).chain([&self.settings.hypervisor]);
+        // No other host starts an unprotected VM. Any other domain may be a protected one, perhaps under another name.
+        let own = state.member_statuses(self.node.identity().node).into_iter().filter(|member| member.local);
+        let (uris, spared) =
+            (uris.cloned().collect(), own.flat_map(|own| own.unmanaged_vms).map(|vm| vm.name).collect());
+        std::thread::spawn(move || outlived::kill_vms(&uris, &spared));
+        let text = "the watchdog has failed to reset this host, so belayd kills the protected VMs here, which other hosts may \
+                    start now. If services run here, switch this host off at once. Test the device with: belayd --test-watchdog";
+        tracing::error!("{text}");
+        terminals::tell(&format!("Belay: {text}"));
+        // Otherwise the history would credit the watchdog with the next reboot.
+        note::remove(&self.settings.state_dir);
     }
 
     pub(super) fn feed_watchdog(&mut self, until_ms: u64) {

@@ -12,6 +12,7 @@ mod driver;
 mod holder;
 mod late_feeding;
 pub(crate) mod note;
+pub(crate) mod outlived;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trial;
@@ -26,7 +27,7 @@ use sd_notify::NotifyState;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The name under which systemd keeps the descriptor.
 const KEPT_AS: &str = "watchdog";
@@ -43,6 +44,9 @@ const LOAD_AGAIN_MS: u64 = 600_000;
 
 /// The pause between two requests for a new question.
 const ASK_AGAIN_MS: u64 = 1000;
+
+/// How late a reset may be before the device counts as broken. The other hosts wait at least 0.5 s longer than it should take.
+const LATE_AFTER: Duration = Duration::from_millis(300);
 
 /// Why the device is not armed. Each text follows the name of the device.
 #[derive(Debug, thiserror::Error)]
@@ -107,11 +111,14 @@ struct Armed {
     fed_ms: u64,
     /// The warning before the reset was given.
     warned: bool,
+    /// When the device was last set up, or a proof allowed a feeding; `None` once the host has outlived that feeding. Unlike
+    /// `fed_ms`, this clock stops while the host is suspended, as the device does.
+    renewed: Option<Instant>,
 }
 
 impl Armed {
     fn new(device: Device, timer: KillTimer) -> Self {
-        Self { device, timer, answer: None, fed_ms: now().mono_ms, warned: false }
+        Self { device, timer, answer: None, fed_ms: now().mono_ms, warned: false, renewed: Some(Instant::now()) }
     }
 }
 
@@ -208,6 +215,7 @@ impl Watchdog {
             holder.hold(armed.device.as_fd())?;
         }
         let times = armed.device.start(need)?;
+        armed.renewed = Some(Instant::now());
         armed.fed_ms = now().mono_ms;
         armed.answer = Some(Answer { asked, wanted: need.wanted, times, ask_again_ms: 0 });
         Ok(times)
@@ -247,7 +255,10 @@ impl Watchdog {
         if now().mono_ms >= until_ms {
             return false;
         }
-        match armed.timer.within(until_ms, || armed.device.feed()) {
+        let fed = armed.timer.within(until_ms, || armed.device.feed());
+        // Even if the feeding has failed, a majority counts on this host, so no other host starts its VMs.
+        armed.renewed = Some(Instant::now());
+        match fed {
             Ok(Ok(())) => {
                 armed.fed_ms = now().mono_ms;
                 std::mem::take(&mut armed.warned)
@@ -287,6 +298,20 @@ impl Watchdog {
         let armed = self.armed.as_ref().filter(|armed| !armed.warned)?;
         let at = Duration::from_millis(armed.fed_ms) + armed.answer?.times.timeout * 2 / 3;
         Some(at.saturating_sub(Duration::from_millis(now().mono_ms)))
+    }
+
+    /// When a working device will certainly have reset this host. `None` unless the device is known to be armed, and with
+    /// which timeout: a former daemon may have disarmed the one that this daemon has inherited.
+    pub(crate) fn overdue_at(&self) -> Option<Instant> {
+        let armed = self.armed.as_ref()?;
+        armed.renewed?.checked_add(armed.answer?.times.resets_within + LATE_AFTER)
+    }
+
+    /// Notes that the host has outlived the device. [`Watchdog::overdue_at`] is then `None` until the next feeding.
+    pub(crate) fn note_outlived(&mut self) {
+        if let Some(armed) = &mut self.armed {
+            (armed.renewed, armed.warned) = (None, true);
+        }
     }
 
     /// Notes that the warning is given. Returns how long ago the device was fed, and when it resets the host.

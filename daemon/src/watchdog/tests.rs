@@ -70,3 +70,24 @@ fn a_device_that_a_stopped_service_left_armed_is_disarmed() {
     daemon().disarm();
     assert_eq!(written(&mut pipe), b"\0V");
 }
+
+#[test]
+fn a_reset_is_overdue_only_after_the_whole_time_of_a_device_that_is_known_to_be_armed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut watchdog, _pipe) = on_pipe(folder.path());
+    watchdog.armed = Some(Armed::new(Device::open(&watchdog.path).unwrap(), KillTimer::new().unwrap()));
+    assert_eq!(watchdog.overdue_at(), None, "an inherited device may be disarmed");
+    let before = Instant::now();
+    let within = Duration::from(watchdog.arm(Index(1), need(6600)).unwrap());
+    let first = watchdog.overdue_at();
+    assert!(first >= Some(before + within + LATE_AFTER));
+    watchdog.feed(0);
+    assert_eq!(watchdog.overdue_at(), first, "that proof was too old");
+    watchdog.note_outlived();
+    assert_eq!(watchdog.overdue_at(), None, "a VM that an administrator permits later must survive");
+    let before = Instant::now();
+    watchdog.feed(now().mono_ms + 600_000);
+    assert!(watchdog.overdue_at() >= Some(before + within + LATE_AFTER));
+    watchdog.disarm();
+    assert_eq!(watchdog.overdue_at(), None);
+}

@@ -1,7 +1,7 @@
 //! `belayd --test-watchdog`: lets the watchdog reset this host, and notes how long that takes.
 
 use super::device::Device;
-use super::{Need, Times};
+use super::{LATE_AFTER, Need, Times};
 use crate::settings::Settings;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use belay_proto::Span;
@@ -69,8 +69,8 @@ fn count(identity: &str, times: Times, file: &File) -> io::Result<()> {
 }
 
 fn verdict(times: Times, ran: Duration) -> String {
-    // The other hosts add 0.5 s. A reset may come up to a second early, because drivers round down.
-    let verdict = if ran > times.resets_within + 3 * STEP {
+    // A reset may come up to a second early, because drivers round down.
+    let verdict = if ran > times.resets_within + LATE_AFTER {
         "TOO LATE"
     } else if ran + Duration::from_secs(1) < times.timeout {
         "too early"

@@ -122,3 +122,23 @@ fn a_host_that_hangs_is_reset_by_its_watchdog_before_its_vms_start_elsewhere() -
     ensure!(pipes[0].resets() + pipes[1].resets() == 0, "a healthy host was reset");
     cluster.end()
 }
+
+#[test]
+fn a_host_that_outlives_its_watchdog_kills_its_vms() -> Result<()> {
+    let configuration = Configuration { only_watchdogs: true, silences_hosts: true, ..Configuration::of(&VMS) };
+    let cluster = Cluster::build(&configuration)?;
+    for host in cluster.run.hosts() {
+        // No thread reads these pipes, so they reset no host.
+        let pipe = host.dir.join("watchdog");
+        nix::unistd::mkfifo(&pipe, Mode::S_IRWXU)?;
+        fs::write(host.options(), format!("--ring-token=3s\n--watchdog={}\n", pipe.display()))?;
+    }
+    cluster.switch_on()?;
+    cluster.all_run(&configuration)?;
+    (1..=3).try_for_each(|host| armed(&cluster, host, 1))?;
+    ensure!(!cluster.look()?.on_host(3).is_empty(), "node3 runs nothing");
+    (1..=2).try_for_each(|host| cluster.silence(host))?;
+    until("node3 to kill its VMs", || Ok(cluster.look()?.on_host(3).is_empty().then_some(())))?;
+    cluster.logs(3, "the watchdog has failed to reset this host")?;
+    cluster.end()
+}
