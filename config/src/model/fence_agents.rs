@@ -75,6 +75,21 @@ pub enum ReservationKey {
 }
 
 impl Cluster {
+    /// The names and addresses of a host. None if its BMC may share them, because that answers while the host is off.
+    #[must_use]
+    pub fn addresses_to_ping(&self, node: &Node) -> Vec<String> {
+        let mut all: Vec<String> =
+            [&node.name].into_iter().chain(&node.address).chain(&node.altname).cloned().collect();
+        all.dedup();
+        let shared = node.methods.iter().flat_map(|method| &method.devices).any(|used| {
+            let device = self.fence_devices.get(&used.fence_device);
+            device.filter(|device| device.effect() == FenceEffect::Power).is_some_and(|device| {
+                device.known().shares_address || all.iter().any(|own| device.parameter(used, "ip") == Some(own))
+            })
+        });
+        if shared { Vec::new() } else { all }
+    }
+
     /// Whether a method leaves the host running, and relies on Ceph's blocklist to keep it from its disks.
     #[must_use]
     pub fn relies_on_blocklist(&self, node: &Node, method: &Method) -> bool {

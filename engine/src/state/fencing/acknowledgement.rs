@@ -3,7 +3,6 @@
 //! A false confirmation starts the host's VMs a second time, so Belay checks it against the same signs of life as the report of a
 //! fence device. The state knows the corosync ring. Ping is I/O, so the daemon that receives the request tries that first.
 
-use super::checks;
 use super::proof::FencedProof;
 use super::silence::{Claim, Silence};
 use crate::mutant::{self, Mutant};
@@ -33,7 +32,7 @@ impl State {
     #[must_use]
     pub fn addresses_to_ping(&self, node: NodeId) -> Vec<String> {
         let found = self.context.cluster().zip(self.context.host(node));
-        found.map(|(config, host)| checks::addresses(config, host)).unwrap_or_default()
+        found.map(|(config, host)| config.addresses_to_ping(host)).unwrap_or_default()
     }
 
     /// Why a daemon must not propose a confirmation while older members share the cluster. Those take every confirmation to mean

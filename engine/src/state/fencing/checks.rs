@@ -5,7 +5,7 @@ use crate::state::State;
 use crate::state::membership::storage::Storage;
 use crate::work::FenceChecks;
 use belay_config::Validated;
-use belay_config::model::{Cluster, FenceEffect, Method, Node};
+use belay_config::model::{Cluster, Method, Node};
 use belay_proto::{NodeId, Rule, Span};
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ impl Fencing {
             readable: methods.iter().enumerate().filter(is_readable).map(|(at, _)| at).collect(),
             refused: methods.iter().enumerate().filter_map(refused).collect(),
             storage_devices: node.unfence.iter().map(|used| used.fence_device.clone()).collect(),
-            addresses: addresses(config, node),
+            addresses: config.addresses_to_ping(node),
             // For a request, the state waits for the ring (`on_request.rs`).
             in_ring: !self.is_asked_for(id) && membership.view().is_some_and(|view| view.hosts.contains(&id)),
             silent_within: silent_within(config),
@@ -83,19 +83,6 @@ fn refusal(
             node.name
         )
     })
-}
-
-/// The names and addresses of a host. None if its BMC may share them, because that answers while the host is off.
-pub(super) fn addresses(config: &Cluster, node: &Node) -> Vec<String> {
-    let mut all: Vec<String> = [&node.name].into_iter().chain(&node.address).chain(&node.altname).cloned().collect();
-    all.dedup();
-    let shared = node.methods.iter().flat_map(|method| &method.devices).any(|used| {
-        let device = config.fence_devices.get(&used.fence_device);
-        device.filter(|device| device.effect() == FenceEffect::Power).is_some_and(|device| {
-            device.known().shares_address || all.iter().any(|own| device.parameter(used, "ip") == Some(own))
-        })
-    });
-    if shared { Vec::new() } else { all }
 }
 
 impl State {
