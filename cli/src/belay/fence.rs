@@ -3,9 +3,11 @@
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure, confirmed};
 use crate::shared::daemon::{ask, named_member};
-use crate::shared::fence::{self, Awaits, fence_now, running_on, wait_until_back};
+use crate::shared::fence::{self, Awaits, fence_now, rounded, running_on, wait_until_back};
 use crate::shared::request::TIMEOUT_STATUS;
 use crate::shared::{mode, ready, simulation};
+use belay_config::Cluster;
+use belay_config::model::Survivor;
 use belay_engine::state::State;
 use belay_proto::control::{MemberStatus, Status};
 use belay_proto::{NodeId, NodeMode, Span};
@@ -15,6 +17,9 @@ use std::time::{Duration, Instant};
 
 /// The pause before the `ready` programs are asked again.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(15);
+
+/// Two hosts do not notice a split at the same moment, and a device is not equally fast each time.
+const SURVIVOR_MARGIN: Span = Span::seconds(1);
 
 /// Cut the power of a host now, or test its fence devices
 #[derive(Debug, Args)]
@@ -30,7 +35,8 @@ Examples:
   belay fence test node2     migrate its VMs away first, and back afterwards
   belay fence test           test each host, one after the other
 
-Exit status: 0 fenced and back, 124 fenced and not back after --wait."
+Exit status: 0 fenced and back, 124 fenced and not back after --wait,
+255 the fencing failed, or the host returned without having rebooted."
 )]
 pub(super) struct Fence {
     #[command(subcommand)]
@@ -57,12 +63,14 @@ The test cuts the host's power. If the fence device has a wrong address, another
 host goes off with its VMs, so run the first test before the cluster has VMs.
 
 Each step prints its time. belay events and belay status --json keep the date as
-a record.
+a record. With two hosts, the test warns if survivor_delay is too short for the
+fence device.
 
 Example:
   belay fence test node2
 
-Exit status: 0 tested, 1 no host was tested, 124 a host is not back.")]
+Exit status: 0 tested, 1 no host was tested, 124 a host is not back,
+255 the fencing failed, or the host returned without having rebooted.")]
     Test(FenceTest),
 }
 
@@ -109,7 +117,8 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
     let mut has_tested = false;
     for member in members {
         let (_, status) = ask(socket, console)?;
-        keeps_quorum(&simulation::copy(socket)?, &status, member)?;
+        let state = simulation::copy(socket)?;
+        keeps_quorum(&state, &status, member)?;
         // Only root may read the devices. For others, the fencing itself fails.
         text_in_force(socket).map_or(Ok(()), |text| has_sound_method(&text, member.id))?;
         if !test.yes && !agrees_to_test(member, console)? {
@@ -120,7 +129,7 @@ fn test(socket: &Path, test: &FenceTest, console: &mut Console) -> Result<u8, Fa
             // Another host may have failed during that wait.
             keeps_quorum(&simulation::copy(socket)?, &ask(socket, console)?.1, member)?;
         }
-        test_one(socket, member, &status, test.wait, console)?;
+        test_one(socket, member, &status, state.config().map(|config| -> &Cluster { config }), test.wait, console)?;
         has_tested = true;
     }
     if has_tested { Ok(0) } else { Err(Failure::of("no host was tested. Answer with y, or add --yes in a script")) }
@@ -178,6 +187,7 @@ fn test_one(
     socket: &Path,
     member: &MemberStatus,
     status: &Status,
+    config: Option<&Cluster>,
     wait: Span,
     console: &mut Console,
 ) -> Result<(), Failure> {
@@ -189,10 +199,15 @@ fn test_one(
         return Err(Failure::of(text));
     }
     let began = Instant::now();
-    let fenced = fence_now(client, socket, member, status, console);
-    if fenced.is_ok()
-        && let Err(problem) = wait_until_back(socket, member, began, wait, Awaits::Fencing, console)
-    {
+    let mut is_off = false;
+    let fenced = fence_now(client, socket, member, status, console).and_then(|_| {
+        if let Some(warning) = config.and_then(|config| short_survivor_delay(config, member.id, rounded(began))) {
+            console.print_error(&warning);
+        }
+        is_off = true;
+        wait_until_back(socket, member, began, wait, Awaits::Fencing, console)
+    });
+    if is_off && let Err(problem @ Failure::Message { status: TIMEOUT_STATUS, .. }) = &fenced {
         let name = &member.name;
         let text = format!("{problem}\nIt stays in maintenance. When it is back: belay maintenance {name} --off");
         return Err(Failure::new(TIMEOUT_STATUS, text));
@@ -202,9 +217,56 @@ fn test_one(
     console.print(&format!("The record of this test: belay events --node {}\n", member.name))
 }
 
+/// The warning if this one of two hosts would still be running in a split when its `survivor_delay` is over. It would then fence
+/// the survivor too.
+fn short_survivor_delay(config: &Cluster, host: NodeId, fenced_after: Span) -> Option<String> {
+    let (node, delay) = (config.nodes.get(&host)?, config.fence_daemon.survivor_delay);
+    if [Survivor::None, Survivor::Node(host)].contains(&config.fence_daemon.survivor) {
+        return None;
+    }
+    // A test of a power switch ends only when corosync has lost the host, 2.2 tokens after the power went off. In a split, that
+    // time has passed before the delay begins.
+    let cuts_power = node.methods.first().is_some_and(|method| config.cuts_power(node, method));
+    let detection_ms = if cuts_power { u64::from(config.totem.token_ms) * 22 / 10 } else { 0 };
+    let took = Span::millis(fenced_after.0.saturating_sub(detection_ms));
+    (took.0 + SURVIVOR_MARGIN.0 > delay.0).then(|| {
+        let advised = Span::seconds((2 * took.0.max(SURVIVOR_MARGIN.0)).div_ceil(1000));
+        format!(
+            "warning: the fence device of {} needed about {took}, and survivor_delay is only {delay}. If the two hosts lose each \
+             other, both may be fenced. Set survivor_delay=\"{advised}\" in <fence_daemon> with: belay config edit",
+            node.name
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_device_that_is_slower_than_the_survivor_delay_gets_a_warning() {
+        let warning = |setting: &str, fenced_after_ms| {
+            let text = format!(
+                "<cluster name='c' config_version='1'><cman two_node='1' expected_votes='1'/>{setting}<clusternodes>\
+                 <clusternode name='n1' nodeid='1'/><clusternode name='n2' nodeid='2'><fence><method name='m'>\
+                 <device name='bmc'/></method></fence></clusternode></clusternodes><fencedevices>\
+                 <fencedevice name='bmc' agent='fence_ipmilan' ip='192.0.2.9'/></fencedevices></cluster>"
+            );
+            let config = belay_config::read("cluster.conf", &text).cluster.unwrap();
+            short_survivor_delay(&config, NodeId(2), Span::millis(fenced_after_ms))
+        };
+        let slow = warning("", 10_200).unwrap();
+        assert!(slow.contains("about 8s") && slow.contains("survivor_delay=\"16s\""), "{slow}");
+        assert_eq!(warning("", 6000), None);
+        for setting in [
+            "<totem token='3000'/>",
+            "<qdevice host='q'/>",
+            "<fence_daemon survivor='n2'/>",
+            "<fence_daemon survivor_delay='16s'/>",
+        ] {
+            assert_eq!(warning(setting, 10_200), None, "{setting}");
+        }
+    }
 
     #[test]
     fn a_host_with_the_outlet_of_another_is_not_emptied_for_a_test() {

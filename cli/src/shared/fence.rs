@@ -95,7 +95,7 @@ pub(crate) fn fence_now(
     }
 }
 
-fn rounded(began: Instant) -> Span {
+pub(crate) fn rounded(began: Instant) -> Span {
     Span::millis(u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) / 100 * 100)
 }
 
@@ -108,7 +108,7 @@ pub(crate) enum Awaits {
     SwitchOn,
 }
 
-/// Waits until the host is a member again.
+/// Waits until the host is a member again. Fails if its return shows that the fencing did not restart it.
 pub(crate) fn wait_until_back(
     socket: &Path,
     member: &MemberStatus,
@@ -125,6 +125,14 @@ pub(crate) fn wait_until_back(
         let Ok(status) = status_at(socket) else { continue };
         let Some(member) = status.members.iter().find(|member| member.id == id) else { continue };
         if member.online {
+            // The cluster withdraws the date of a fencing that the host has survived. While the date stands, an alarm is about
+            // another method of the host.
+            let is_wrong = |alarm: &&Alarm| alarm.is(AlarmKind::FenceMethodWrong) && alarm.hosts.contains(name);
+            let wrong = Vec::from_iter(status.alarm_details.iter().filter(is_wrong).map(|alarm| alarm.text.as_str()));
+            if after == Awaits::Fencing && member.fenced.is_none() && !wrong.is_empty() {
+                let text = format!("belay: the fencing of {name} has failed. {}", wrong.join("\n"));
+                return Err(Failure::new(Code::Failure.exit_status(), text));
+            }
             console.print(&format!("{name} is back after {}\n", rounded(began)))?;
             return Ok(0);
         }
