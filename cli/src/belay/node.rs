@@ -1,5 +1,7 @@
 //! `belay node`: the hosts in the configuration. The comments are also the `--help` texts.
 
+use crate::shared::ack_fence::{self, Confirms, Exceptions};
+use crate::shared::client::status_at;
 use crate::shared::config::change::{self, Approval, InForce, Outcome};
 use crate::shared::config::corosync::copy_to;
 use crate::shared::config::edits::{Setting, make, set, setting, with_settings};
@@ -9,13 +11,14 @@ use crate::shared::config::if_needed::Repeatable;
 use crate::shared::config::{host_file, quorum, secret_files};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{ask, named_member};
+use crate::shared::names::at_most;
 use crate::shared::request::run_for_cluster;
 use crate::shared::tables;
 use belay_config::corosync;
 use belay_config::edit::Subject;
-use belay_config::model::{Device, Method};
+use belay_config::model::{Device, Method, Node};
 use belay_proto::ClusterRequest;
-use belay_proto::control::MemberStatus;
+use belay_proto::control::{MemberState, MemberStatus};
 use clap::Subcommand;
 use std::path::Path;
 
@@ -73,7 +76,9 @@ Example:
     },
     /// Remove a host, also from the failover domains
     #[command(after_help = "\
-All other hosts forget it at once, and no VM is touched.
+All other hosts forget it at once. A host that still has VMs can be removed only
+if it is lost and fencing it has failed. Its VMs then start on other hosts, so
+make sure that it is off: a VM that runs twice destroys its disks.
 
 Example:
   belay standby node4 && belay node remove node4      move its VMs away first")]
@@ -105,6 +110,14 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
             (format!("host {name}"), add_node(&old.cluster, name, methods, settings), how, steps)
         }
         NodeCommand::Remove { name, how } => {
+            if !how.approval.yes
+                && !how.approval.dry_run
+                && let Some(host) = old.cluster.node_named(&name)
+                && !may_release_services(socket, host, console)?
+            {
+                change::nothing_changes(old.version, console);
+                return Ok(Outcome::Declined.status());
+            }
             (format!("host {name}"), remove_with_own_devices(&old.cluster, &name), how, steps_to_remove(&name))
         }
     };
@@ -121,6 +134,22 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
         }
     }
     Ok(outcome.status())
+}
+
+/// Removing a lost host starts its services elsewhere without fencing, so it needs the same confirmation as `belay ack-fence`.
+fn may_release_services(socket: &Path, host: &Node, console: &mut Console) -> Result<bool, Failure> {
+    let status = status_at(socket)?;
+    let is_lost = status.members.iter().any(|member| member.id == host.id && member.state == MemberState::Lost);
+    let there = status
+        .services
+        .iter()
+        .filter(|service| service.owner == Some(host.id) || service.copies.iter().any(|copy| copy.node == host.id));
+    let names = Vec::from_iter(there.map(|service| service.name.to_string()));
+    if !is_lost || names.is_empty() {
+        return Ok(true);
+    }
+    console.print(&format!("{} is lost and not fenced, and may still run: {}\n", host.name, at_most(10, &names)))?;
+    ack_fence::is_confirmed(&host.name, Exceptions::default(), Confirms::ByName, console)
 }
 
 fn list(socket: &Path, console: &mut Console) -> Result<u8, Failure> {

@@ -52,23 +52,34 @@ pub(crate) fn run(
     if member.online {
         return Err(Failure::of(format!("{} is online: there is nothing to acknowledge", member.name)));
     }
-    if confirms != Confirms::Sure {
-        let (question, expected) = match confirms {
-            Confirms::Absolutely => ("Continue [NO/absolutely]?", "absolutely"),
-            _ => ("To go on, type the name of the host:", member.name.as_str()),
-        };
-        let state = if exceptions.storage_cut_off { "cut off from all shared storage" } else { "off" };
-        let answer = console.typed(&format!(
-            "About to override fencing for {}.\n\
-             The cluster starts its VMs elsewhere at once. If they still run there, their disks are\n\
-             destroyed: go and see that the host is {state} before you go on.\n\n\
-             {question} ",
-            member.name
-        ))?;
-        if !answer.eq_ignore_ascii_case(expected) {
-            console.print("Aborted.\n")?;
-            return Ok(1);
-        }
+    if !is_confirmed(&member.name, exceptions, confirms, console)? {
+        return Ok(1);
     }
     carry_out(client, socket, exceptions.request(member.id), Timeouts::from_environment(), &status, console)
+}
+
+/// Explains the risk, and asks the administrator to confirm that the host is off. Says so if the answer is wrong.
+pub(crate) fn is_confirmed(
+    host: &str,
+    exceptions: Exceptions,
+    confirms: Confirms,
+    console: &mut Console,
+) -> Result<bool, Failure> {
+    let (question, expected) = match confirms {
+        Confirms::Sure => return Ok(true),
+        Confirms::Absolutely => ("Continue [NO/absolutely]?", "absolutely"),
+        Confirms::ByName => ("To go on, type the name of the host:", host),
+    };
+    let state = if exceptions.storage_cut_off { "cut off from all shared storage" } else { "off" };
+    let answer = console.typed(&format!(
+        "About to override fencing for {host}.\n\
+         The cluster starts its VMs elsewhere at once. If they still run there, their disks are\n\
+         destroyed: go and see that the host is {state} before you go on.\n\n\
+         {question} "
+    ))?;
+    let is_confirmed = answer.eq_ignore_ascii_case(expected);
+    if !is_confirmed {
+        console.print("Aborted.\n")?;
+    }
+    Ok(is_confirmed)
 }
