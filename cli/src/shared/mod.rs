@@ -10,6 +10,7 @@ pub(crate) mod daemon;
 pub(crate) mod doctor;
 pub(crate) mod fence;
 pub(crate) mod forecast;
+pub(crate) mod lone_host;
 pub(crate) mod markdown;
 pub(crate) mod mode;
 pub(crate) mod names;

@@ -6,7 +6,7 @@ use super::console::{Console, Failure};
 use super::daemon::{ask, named_member, refused};
 use super::request::{ASK_EVERY, TIMEOUT_STATUS, report, wait_until};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
-use super::{compat, warning};
+use super::{compat, lone_host, warning};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
 use belay_proto::serving::Serving;
@@ -74,7 +74,13 @@ fn change(
     let ended = submit_and_watch(client, socket, request.clone(), timeouts, &mut watcher, console);
     console.set_json_fields(serde_json::json!({ "changed": member.mode != mode }));
     let (name, word) = (&member.name, mode.word());
-    match ended.map_err(refused)? {
+    let ended = ended.map_err(refused)?;
+    let is_refused =
+        matches!(&ended, Submitted::Verdict(verdict) if !matches!(verdict.code, Code::Success | Code::Warning));
+    if !is_refused && lone_host::concerns(&status, &request) {
+        lone_host::warn(socket, console);
+    }
+    match ended {
         Submitted::Verdict(verdict) if verdict.code == Code::Success && host.off => {
             console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
             if as_0_2 {

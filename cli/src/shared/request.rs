@@ -3,6 +3,7 @@
 use super::client::{Client, status_at};
 use super::console::{Console, Failure};
 use super::daemon::{ask, connect, refused};
+use super::lone_host;
 use super::names::{member_name, service};
 use super::planned::migration_bar;
 use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
@@ -49,6 +50,7 @@ pub(crate) fn carry_out(
     let what = format!("{} {subject}", request.verb());
     let service = request.service().cloned();
     let changes = changes(&request, status);
+    let may_be_alone = lone_host::concerns(status, &request);
     let mut shown = ServiceProgress::default();
     let mut watcher = |console: &mut Console| {
         // Ignore an error here: `submit` reports it.
@@ -67,7 +69,11 @@ pub(crate) fn carry_out(
             if let Some(changes) = changes {
                 console.set_json_fields(serde_json::json!({ "changed": changes && verdict.code != Code::Running }));
             }
-            report(&what, &verdict, service.as_ref(), status, console)
+            let exit_status = report(&what, &verdict, service.as_ref(), status, console)?;
+            if may_be_alone {
+                lone_host::warn(socket, console);
+            }
+            Ok(exit_status)
         }
         Submitted::TimedOut(id) => {
             let next = service.map_or_else(|| "events".to_owned(), |name| format!("why {}", word(name.as_str())));
@@ -110,10 +116,16 @@ pub(crate) fn granted(
     console: &mut Console,
 ) -> Result<Verdict, Failure> {
     let (client, status) = connect(socket)?;
+    let may_be_alone = lone_host::concerns(&status, &request);
     let (wait, late) = wait.unzip();
     let timeouts = Timeouts { wait, ..Timeouts::from_environment() };
     match submit(client, socket, request, timeouts, console).map_err(refused)? {
-        Submitted::Verdict(verdict) if verdict.code == Code::Success => Ok(verdict),
+        Submitted::Verdict(verdict) if verdict.code == Code::Success => {
+            if may_be_alone {
+                lone_host::warn(socket, console);
+            }
+            Ok(verdict)
+        }
         Submitted::Verdict(verdict) => report(what, &verdict, None, &status, console).map(|_| verdict),
         Submitted::TimedOut(_) => Err(Failure::new(TIMEOUT_STATUS, late.unwrap_or_default())),
     }

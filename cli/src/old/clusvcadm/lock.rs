@@ -4,6 +4,7 @@ use super::connection::not_connected;
 use super::options::LockAction;
 use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure};
+use crate::shared::lone_host;
 use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_proto::Code;
 use belay_proto::control::Status;
@@ -28,6 +29,7 @@ pub(super) fn run(action: LockAction, socket: &Path, console: &mut Console) -> R
     match submit(client, socket, request.into(), Timeouts::from_environment(), console) {
         Ok(Submitted::Verdict(verdict)) if verdict.code == Code::Success => {
             console.print(sentence)?;
+            lone_host::warn(socket, console);
             Ok(0)
         }
         Ok(Submitted::Verdict(verdict)) => {

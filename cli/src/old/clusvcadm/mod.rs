@@ -7,6 +7,7 @@ mod options;
 use crate::old::shared::command;
 use crate::shared::client::{Client, ClientError};
 use crate::shared::console::{Console, Failure};
+use crate::shared::lone_host;
 use crate::shared::names::{self, Closest};
 use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_proto::control::{ControlError, MemberStatus, Status, Verdict};
@@ -60,8 +61,15 @@ fn ask_for(options: &Options, socket: &Path, console: &mut Console) -> Result<u8
         console.print(&format!("{}\n", Code::NoService.text()))?;
         return Ok(Code::NoService.exit_status());
     };
+    let may_be_alone = lone_host::concerns(&status, &request);
     match submit(client, socket, request, Timeouts::from_environment(), console) {
-        Ok(Submitted::Verdict(verdict)) => report(options, &group, target, &status, &verdict, console),
+        Ok(Submitted::Verdict(verdict)) => {
+            let exit_status = report(options, &group, target, &status, &verdict, console)?;
+            if may_be_alone && verdict.code == Code::Success {
+                lone_host::warn(socket, console);
+            }
+            Ok(exit_status)
+        }
         Ok(Submitted::TimedOut(_)) => Ok(0),
         Err(ClientError::Refused(error @ ControlError::PermissionDenied {})) => {
             console.print(&format!("{}\n", Code::Permission.text()))?;

@@ -1,0 +1,45 @@
+//! The warning about a change that only one of two hosts has stored.
+//!
+//! In larger clusters a majority stores each change, and every later majority includes one of those hosts. With `two_node` the
+//! absent host can continue by itself later, without ever having learnt of the change.
+
+use super::client::status_at;
+use super::console::Console;
+use belay_proto::control::{MemberState, MemberStatus, Status};
+use belay_proto::{ClusterRequest, Request};
+use std::path::Path;
+
+/// Whether this request needs a call of [`warn`] after its success. This spares larger clusters a second status.
+pub(crate) fn concerns(status: &Status, request: &Request) -> bool {
+    // These are about the absent host itself, or are steps of a longer command.
+    let leaves_nothing_to_lose = matches!(
+        request,
+        Request::Cluster(
+            ClusterRequest::AcknowledgeFence { .. }
+                | ClusterRequest::SwitchOn { .. }
+                | ClusterRequest::PrepareRestore { .. }
+                | ClusterRequest::ReportPatch { .. }
+                | ClusterRequest::ReportRenewal { .. }
+        )
+    );
+    configured(status).len() == 2 && !leaves_nothing_to_lose
+}
+
+/// Warns if the other one of two hosts is absent. It may have left while the command ran, so this asks for the status again.
+pub(crate) fn warn(socket: &Path, console: &mut Console) {
+    let Ok(status) = status_at(socket) else { return };
+    let [first, second] = configured(&status)[..] else { return };
+    let (here, other) = if first.local { (first, second) } else { (second, first) };
+    // A host that has never joined has no older state to continue with.
+    if !other.online && other.state != MemberState::Unknown {
+        let (here, other) = (&here.name, &other.name);
+        console.print_error(&format!(
+            "warning: only {here} has this change, because {other} is offline. The change is lost if {other} continues without \
+             {here}, so keep {here} running until {other} is back, or start {here} first"
+        ));
+    }
+}
+
+fn configured(status: &Status) -> Vec<&MemberStatus> {
+    status.members.iter().filter(|member| member.configured).collect()
+}
