@@ -19,6 +19,7 @@ pub(crate) mod planned;
 pub(crate) mod ready;
 pub(crate) mod request;
 pub(crate) mod service_check;
+pub(crate) mod signs_of_life;
 pub(crate) mod simulation;
 pub(crate) mod spans;
 pub(crate) mod submit;

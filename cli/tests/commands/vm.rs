@@ -122,7 +122,9 @@ fn libvirt_may_start_a_vm_without_the_cluster_only_after_its_name_was_typed() {
     let said = run(quorate.socket(), 80, "belay vm permit guest1 --yes-i-am-sure");
     assert!(said.status == 1 && said.err.ends_with("To start it: belay enable vm:guest1\n"), "{said}");
 
-    let alone = TestCluster::new(Script::new(Status { quorate: false, ..alpha() }));
+    let mut status = Status { quorate: false, ..alpha() };
+    status.members[1].online = false;
+    let alone = TestCluster::new(Script::new(status));
     let permit = alone.folder.path().join("permits/guest1");
     for typed in ["", "\n", "yes\n", "guest2\n"] {
         let said = run_answering(alone.socket(), 80, "belay vm permit guest1", typed);

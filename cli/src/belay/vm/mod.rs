@@ -69,7 +69,9 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         VmCommand::UseDisk { name, disk, file, format } => {
             disk::use_disk(socket, vm(&name, socket)?, (disk, &file, format), console)
         }
-        VmCommand::Permit { name, yes_i_am_sure } => permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, console),
+        VmCommand::Permit { name, yes_i_am_sure, ignore_running_hosts } => {
+            permit::run(socket, &vm(&name, socket)?, yes_i_am_sure, ignore_running_hosts, console)
+        }
         VmCommand::Check(options) => {
             service_check::run(socket, ServiceName::VM, options.name.as_deref(), options.wait, console)
         }

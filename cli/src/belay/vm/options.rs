@@ -216,6 +216,9 @@ Without quorum, libvirt starts no protected VM, because it may run on another ho
 This allows one for 5 minutes. Use it only if all other hosts are off and stay off:
 a VM that runs twice destroys its disks.
 
+The command refuses if another host answers, and otherwise shows what the fence
+devices say. Silence proves nothing: a host that is cut off is silent too.
+
 Example:
   belay vm permit web1 && virsh start web1")]
     Permit {
@@ -224,6 +227,9 @@ Example:
         /// Do not ask for confirmation
         #[arg(long)]
         yes_i_am_sure: bool,
+        /// Continue although other hosts answer. You have checked that none of them runs the VM or will start it
+        #[arg(long)]
+        ignore_running_hosts: bool,
     },
     /// Check which hosts can run the VMs
     #[command(after_help = "\

@@ -1,11 +1,14 @@
 //! `belay vm permit`: lets libvirt start a VM on this host without the cluster. After the loss of most hosts there is no
-//! quorum, and libvirt's hook refuses each start. A wrong permit destroys data, so the command explains the risk and asks
-//! for the name of the VM.
+//! quorum, and libvirt's hook refuses each start. A wrong permit destroys data, so the command looks for signs of life
+//! of the other hosts, explains the risk, and asks for the name of the VM.
 
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
+use crate::shared::names::host_name;
+use crate::shared::signs_of_life;
 use belay_proto::ServiceName;
+use belay_proto::control::Status;
 use belay_proto::hook::{ALONE, PERMITS, file, until};
 use belay_proto::text::word;
 use std::path::{Path, PathBuf};
@@ -14,15 +17,23 @@ use std::{fs, io};
 
 const HOLDS_FOR: Duration = Duration::from_secs(300);
 
-pub(super) fn run(socket: &Path, vm: &ServiceName, sure: bool, console: &mut Console) -> Result<u8, Failure> {
+pub(super) fn run(
+    socket: &Path,
+    vm: &ServiceName,
+    sure: bool,
+    ignore_running: bool,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     let (name, typed) = (vm.name(), word(vm.name()));
-    if connect(socket).is_ok_and(|(_, status)| status.quorate) {
+    let status = connect(socket).ok().map(|(_, status)| status);
+    if status.as_ref().is_some_and(|status| status.quorate) {
         let text = format!(
             "the cluster has quorum, and knows where {name} runs. To start it: belay enable {}",
             word(vm.as_str())
         );
         return Err(Failure::of(text));
     }
+    check_other_hosts(socket, status.as_ref(), ignore_running, console)?;
     if !sure {
         let answer = console.typed(&format!(
             "About to let libvirt start {name} on this host without the cluster.\n\
@@ -44,6 +55,40 @@ pub(super) fn run(socket: &Path, vm: &ServiceName, sure: bool, console: &mut Con
         console.print(&format!("If libvirt does not know it: virsh create {}\n", word(&file)))?;
     }
     Ok(0)
+}
+
+/// Fails if another host answers. A device's "on" is only shown, because the outlet of a broken host is on too.
+fn check_other_hosts(
+    socket: &Path,
+    status: Option<&Status>,
+    ignore_running: bool,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let refuse_for = |running: Vec<String>| {
+        if running.is_empty() || ignore_running {
+            return Ok(());
+        }
+        Err(Failure::of(format!(
+            "the VM may be running elsewhere, because these hosts still answer: {}. Repair the cluster (see: belay doctor), or \
+             switch them off. If you have checked that none of them runs the VM or will start it, add --ignore-running-hosts",
+            running.join(", ")
+        )))
+    };
+    let in_ring = status.iter().flat_map(|status| &status.members).filter(|member| member.online && !member.local);
+    refuse_for(in_ring.map(|member| member.name.clone()).collect())?;
+    // A daemon that has not answered may hang. Without a socket, the command reads the file itself.
+    let cluster = match signs_of_life::configuration(if status.is_some() { socket } else { Path::new("") }) {
+        Ok(cluster) => cluster,
+        // This command is the last resort, so it has to work on a damaged host too.
+        Err(error) => {
+            console.print_error(&format!("{error}\nwarning: without cluster.conf, the other hosts were not checked"));
+            return Ok(());
+        }
+    };
+    let own = status.map(|status| status.node).or_else(|| Some(cluster.node_named(&host_name())?.id));
+    let others = Vec::from_iter(cluster.nodes.values().filter(|host| Some(host.id) != own));
+    refuse_for(signs_of_life::ping(&cluster, &others, console)?)?;
+    signs_of_life::read_devices(&cluster, &others, console).map(drop)
 }
 
 fn permit(run: &Path, name: &str) -> io::Result<()> {

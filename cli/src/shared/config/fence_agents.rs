@@ -1,8 +1,10 @@
-//! Asks the fence agents of a configuration for their parameters.
+//! Asks the fence agents of a configuration for their parameters, and for the power status of hosts.
 
 use super::metadata;
+use belay_config::model::{Device, FenceDevice};
 use belay_config::{Cluster, FenceAgent};
 use belay_system::program::Program;
+use belay_system::secrets::Secrets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -49,14 +51,36 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
 /// # Errors
 /// The agent's last line about the problem.
 pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), String> {
+    ask_for_power(agent, arguments, STATUS_WITHIN).map(drop)
+}
+
+/// Whether a configured device says that this host is on. The agent gets its arguments in the same order as from the daemon.
+///
+/// # Errors
+/// The agent's last line about the problem, without passwords.
+pub(crate) fn is_on(device: &FenceDevice, used: &Device, host: &str, within: Duration) -> Result<bool, String> {
+    let mut arguments = used.arguments.clone();
+    if !arguments.iter().any(|(key, _)| key == "nodename") {
+        arguments.push(("nodename".to_owned(), host.to_owned()));
+    }
+    arguments.extend(device.arguments.iter().cloned());
+    // Agents obey the last action that they read, so a configured one, or one after a line break, would switch the host.
+    arguments.retain(|(key, _)| key != "action" && key != "option");
+    if let Some((key, _)) = arguments.iter().find(|(_, value)| value.contains(['\n', '\r'])) {
+        return Err(format!("attribute {key} contains a line break: remove it in cluster.conf"));
+    }
+    ask_for_power(&device.agent, &arguments, within).map_err(|why| Secrets::of_arguments(&arguments).hide_output(&why))
+}
+
+fn ask_for_power(agent: &str, arguments: &[(String, String)], within: Duration) -> Result<bool, String> {
     let program = find(agent).ok_or_else(|| format!("{agent} is not installed"))?;
     let input: String = arguments.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    let program = Program::new(program, STATUS_WITHIN).input(format!("action=status\n{input}"));
+    let program = Program::new(program, within).input(format!("action=status\n{input}"));
     // A `passwd_script` may ask on the terminal.
     let output = program.in_foreground().run().map_err(|error| error.to_string())?;
     match output.status.code() {
-        // On, or off.
-        Some(0 | 2) => Ok(()),
+        Some(0) => Ok(true),
+        Some(2) => Ok(false),
         _ => {
             let said = output.stderr;
             let last = said.lines().rev().find(|line| !line.trim().is_empty());

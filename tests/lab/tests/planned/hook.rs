@@ -36,7 +36,9 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     // A daemon that hangs or has ended cannot say where the VM runs.
     first.must(&format!("belay freeze vm:{VM} && virsh destroy {VM} && systemctl stop belayd"))?;
     refused(first, &start, &format!("If all other hosts are off and stay off: belay vm permit {VM}"))?;
-    first.must(&format!("belay vm permit {VM} --yes-i-am-sure && {start}"))?;
+    let said = first.run(&format!("belay vm permit {VM} --yes-i-am-sure"))?;
+    anyhow::ensure!(!said.ok() && said.stdout.contains(&format!("{} answers ping", second.name)), "{said:?}");
+    first.must(&format!("belay vm permit {VM} --yes-i-am-sure --ignore-running-hosts && {start}"))?;
     first.must("systemctl start belayd")?;
     settled(cluster)?;
     is_started(first, first)?;

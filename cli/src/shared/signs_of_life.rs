@@ -1,0 +1,118 @@
+//! Pings other hosts and reads their fence devices, before an administrator overrides the quorum.
+//!
+//! The command does this itself, because the daemon runs no fence agent without quorum, and may be stopped. It switches nothing.
+//! An answer shows that a host is running, but silence proves nothing: the host may only be cut off.
+
+use super::config::{fence_agents, findings, host_file};
+use super::console::{Console, Failure};
+use belay_config::model::{Device, Node};
+use belay_config::{Cluster, Validated};
+use belay_system::ping::Echo;
+use belay_system::{addresses_in_time, side_by_side};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a host must be silent. This leaves time to repeat a lost ARP request.
+const PING_FOR: Duration = Duration::from_secs(2);
+const PING_EVERY: Duration = Duration::from_millis(50);
+/// VMs are down while the administrator waits, and a BMC that has lost power with its host never answers.
+const DEVICE_WITHIN: Duration = Duration::from_secs(30);
+
+enum Ping {
+    Answers(IpAddr),
+    Silent,
+    Impossible(String),
+}
+
+/// This host's `cluster.conf`, which exists even if no configuration has come into force yet.
+pub(crate) fn configuration(socket: &Path) -> Result<Validated, Failure> {
+    let (file, text) = host_file::cluster_conf(socket)?;
+    findings::valid(&file.to_string_lossy(), &text)
+}
+
+/// Pings all hosts at once and prints the results. Returns the names of those that answer.
+pub(crate) fn ping(cluster: &Cluster, hosts: &[&Node], console: &mut Console) -> Result<Vec<String>, Failure> {
+    let mut answering = Vec::new();
+    for (name, result) in side_by_side(hosts, |host| [(host.name.clone(), ping_one(cluster, host))]) {
+        console.print_now(&match &result {
+            Ping::Answers(address) => format!("{name} answers ping at {address}\n"),
+            Ping::Silent => format!("{name} does not answer ping\n"),
+            Ping::Impossible(why) => format!("{name} cannot be pinged: {why}\n"),
+        })?;
+        if matches!(result, Ping::Answers(_)) {
+            answering.push(name);
+        }
+    }
+    Ok(answering)
+}
+
+fn ping_one(cluster: &Cluster, host: &Node) -> Ping {
+    let names = cluster.addresses_to_ping(host);
+    if names.is_empty() {
+        return Ping::Impossible("its BMC may answer at the same address".to_owned());
+    }
+    let (mut echoes, mut obstacle) = (Vec::new(), "its name cannot be resolved".to_owned());
+    for address in side_by_side(&names, |name| addresses_in_time(name)) {
+        match Echo::open(SocketAddr::new(address, 0)) {
+            Ok(echo) if echo.is_this_host() => obstacle = format!("{address} is an address of this host"),
+            Ok(echo) => echoes.push(echo),
+            Err(error) => obstacle = super::client::describe(&error),
+        }
+    }
+    if echoes.is_empty() {
+        return Ping::Impossible(obstacle);
+    }
+    let began = Instant::now();
+    while began.elapsed() < PING_FOR {
+        if let Some(echo) = echoes.iter().find(|echo| echo.exchange()) {
+            return Ping::Answers(echo.address());
+        }
+        std::thread::sleep(PING_EVERY);
+    }
+    Ping::Silent
+}
+
+/// Prints what the power switches of the hosts say. Returns whether each host has a fence method whose switches all say "off".
+pub(crate) fn read_devices(cluster: &Cluster, hosts: &[&Node], console: &mut Console) -> Result<bool, Failure> {
+    // A device may allow only one session, so each has one thread, which asks it about one host after the other.
+    let devices = Vec::from_iter(cluster.fence_devices.values().filter(|device| device.known().has_status));
+    let readings = side_by_side(&devices, |device| {
+        let began = Instant::now();
+        let all = hosts.iter().flat_map(|host| switches(cluster, host).map(move |used| (*host, used)));
+        Vec::from_iter(all.filter(|(_, used)| used.fence_device == device.name).map(|(host, used)| {
+            let is_on = if began.elapsed() < DEVICE_WITHIN {
+                fence_agents::is_on(device, used, &host.name, DEVICE_WITHIN)
+            } else {
+                Err("it took too long to answer about other hosts".to_owned())
+            };
+            (host.id, used, is_on)
+        }))
+    });
+    let mut all_are_off = true;
+    for host in hosts {
+        let (name, own) = (&host.name, Vec::from_iter(readings.iter().filter(|(id, ..)| *id == host.id)));
+        if own.is_empty() {
+            console.print_plain(&format!("{name} has no fence device that reports its power\n"))?;
+        }
+        for (_, Device { fence_device, .. }, is_on) in &own {
+            console.print_plain(&match is_on {
+                Ok(true) => format!("{name} is ON according to {fence_device}, so it may be running VMs\n"),
+                Ok(false) => format!("{name} is off according to {fence_device}\n"),
+                Err(why) => format!("{name}: cannot read its fence device {fence_device}: {why}\n"),
+            })?;
+        }
+        all_are_off &= host.methods.iter().any(|method| {
+            let mut of_method = own.iter().filter(|(_, used, _)| method.devices.contains(used)).peekable();
+            of_method.peek().is_some() && of_method.all(|(.., is_on)| *is_on == Ok(false))
+        });
+    }
+    Ok(all_are_off)
+}
+
+/// A method for two power supplies may name each outlet a second time, to switch it on again.
+fn switches<'a>(cluster: &'a Cluster, host: &'a Node) -> impl Iterator<Item = &'a Device> {
+    let switches_on = |used: &Device| used.arguments.iter().any(|(key, value)| key == "action" && value == "on");
+    let all = host.methods.iter().flat_map(|method| &method.devices);
+    all.filter(move |used| cluster.is_power_switch(host, used) && !switches_on(used))
+}
