@@ -35,6 +35,7 @@ pub(crate) mod sections;
 mod service;
 mod shutdown;
 mod simulate;
+mod start_alone;
 mod status;
 mod switch_on;
 mod timing;
@@ -125,6 +126,7 @@ enum Command {
     AckFence(ack_fence::AckFence),
     Fence(fence::Fence),
     SwitchOn(switch_on::SwitchOn),
+    StartAlone(start_alone::StartAlone),
     Check(check::Check),
     Doctor(doctor::Doctor),
     #[command(subcommand)]
@@ -251,6 +253,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Lock(command) => run_for_cluster(&socket, command.request(), console),
         Command::AckFence(options) => ack_fence::run(&socket, &options, console),
         Command::SwitchOn(options) => switch_on::run(&socket, &options, console),
+        Command::StartAlone(options) => start_alone::run(&socket, &options, console),
         Command::Fence(options) => fence::run(&socket, &options, console),
         Command::Check(options) => check::run(&socket, &options, console),
         Command::Doctor(options) => doctor::run(&socket, &options, console),

@@ -38,7 +38,18 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Work on hosts",
         "[Patch day](patch.md), [Planned work](reboots.md), [Fencing](fencing.md), [Power failures](power-failure.md)",
-        &["patch", "maintenance", "standby", "disarm", "arm", "shutdown", "fence", "ack-fence", "switch-on"],
+        &[
+            "patch",
+            "maintenance",
+            "standby",
+            "disarm",
+            "arm",
+            "shutdown",
+            "fence",
+            "ack-fence",
+            "switch-on",
+            "start-alone",
+        ],
     ),
     (
         "Configure",

@@ -51,7 +51,7 @@ impl Replica {
         waits.then(|| {
             AlarmKind::SecondHostAwaited.alarm(format!(
                 "after its start, corosync waits for {other}, so no VM starts: start that host. If it is off and stays off, run: \
-                 corosync-cmapctl -s quorum.cancel_wait_for_all u8 1"
+                 belay start-alone"
             )).on([other])
         })
     }
