@@ -2,6 +2,7 @@
 //! errors without a daemon.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // The tests' own tools stop a test that cannot go on.
 
+mod absent_hosts;
 mod alarms;
 mod backup;
 mod belay;

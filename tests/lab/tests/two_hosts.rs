@@ -3,6 +3,7 @@
 //! last its corosync is held up. The scenes print the times. `DEVICE_CUTS=5` also measures five power cuts with the third machine.
 
 use anyhow::{Context, Result, ensure};
+use belay_lab::bmc::Habit;
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
@@ -23,6 +24,8 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the host with more VMs survives a separation", more_vms)
         .scene("the host whose fence agent waits 8 s survives a separation", delayed_agent)
         .scene("the store of one host hangs, and the other one restarts its VM", hanging_store)
+        .scene("a fence test finds that survivor_delay is too short", fence_test)
+        .scene("after a power failure one host starts alone", starts_alone)
         .scene("a third machine decides a separation", third_machine)
         .scene("a host loses power, with the profile fast", |cluster| profile(cluster, "fast"))
         .step("a host loses power, with the profile patient", |cluster| profile(cluster, "patient"))
@@ -106,6 +109,61 @@ fn hanging_store(cluster: &Cluster) -> Result<()> {
          umount {disk} && rm -r /var/lib/belay && mv /var/lib/after /var/lib/belay && rm {file} && systemctl start belayd"
     ))?;
     cluster.settled(&[first, second], PATIENCE).map(drop)
+}
+
+fn fence_test(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
+    cluster.lab.set_habit(second, Some(Habit::Postpones));
+    let began = Instant::now();
+    first.must(
+        "systemd-run --quiet --collect sh -c 'belay fence test h2 --yes >/run/tested 2>&1; echo exit $? >>/run/tested'",
+    )?;
+    let is_ordered = || cluster.lab.bmc("h2").iter().any(|call| call.at > began && call.request == "set power 0");
+    until("the BMC is told to cut the power", PATIENCE, || is_ordered().then_some(()))?;
+    std::thread::sleep(Duration::from_secs(8));
+    second.power_cut()?;
+    cluster.lab.set_habit(second, None);
+    until("the host is fenced", PATIENCE, || first.must("grep survivor_delay /run/tested").ok())
+        .with_context(|| first.must("cat /run/tested").unwrap_or_default())?;
+    returned(cluster, first, second)?;
+    let (said, _) =
+        until("the test ends", PATIENCE, || first.must("grep -q ^exit /run/tested && cat /run/tested").ok())?;
+    ensure!(said.contains("h2 is back") && said.contains("exit 0"), "{said}");
+    cluster.settled(&[first, second], PATIENCE)?;
+    cluster.vms().iter().for_each(|vm| cluster.watch.migrated(vm));
+    Ok(())
+}
+
+fn starts_alone(cluster: &Cluster) -> Result<()> {
+    let [first, second, _] = hosts(cluster)?;
+    // The second host boots too, but at first without the cluster.
+    let held = "/etc/systemd/system/corosync.service.d /etc/systemd/system/belayd.service.d";
+    second.must(&format!(
+        "for d in {held}; do mkdir -p $d && printf '[Unit]\\nConditionPathExists=/run/go\\n' >$d/held.conf; done"
+    ))?;
+    [first, second].into_iter().try_for_each(Host::power_cut)?;
+    for host in [first, second] {
+        host.power_on()?;
+        host.wait_booted(PATIENCE)?;
+    }
+    second.must(&format!("for d in {held}; do rm $d/held.conf; done"))?;
+    until("an alarm names the command", PATIENCE, || first.must("belay status | grep 'belay start-alone'").ok())?;
+    let said = first.run_within("belay start-alone --yes", PATIENCE)?;
+    ensure!(!said.ok() && said.stderr.contains("h2 answers ping"), "{said:?}");
+
+    second.power_cut()?;
+    second.silence_bmc(true)?;
+    let said = first.run_within("belay start-alone --yes --wait 20s", PATIENCE);
+    let started = cluster.watch.on(&first.name).len();
+    second.silence_bmc(false)?;
+    let said = said?;
+    ensure!(!said.ok() && started == 0, "{started} VMs have started without proof: {said:?}");
+    until("the other host is found off", PATIENCE, || first.must("belay start-alone --wait 5s").ok())?;
+    until("all VMs run", PATIENCE, || (cluster.watch.on(&first.name).len() == cluster.vms().len()).then_some(()))?;
+    let said = first.run("belay lock && belay unlock")?;
+    ensure!(said.ok() && said.stderr.contains("only h1 has this change"), "{said:?}");
+    returned(cluster, first, second)
 }
 
 fn third_machine(cluster: &Cluster) -> Result<()> {
