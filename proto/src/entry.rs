@@ -508,6 +508,8 @@ pub enum Seen {
         /// The file on the host with a picture of the guest's screen.
         screenshot: Option<String>,
     },
+    /// The VM's `status_program` succeeds. A host reports this only while `belay patch` waits for it.
+    ProgramPasses,
     /// Its migration has come so far.
     Transfers(Transfer),
     /// libvirt has completed its migration.

@@ -13,7 +13,7 @@ pub struct PatchOptions {
     pub reboot: bool,
     /// Whether Belay may shut down VMs that cannot migrate.
     pub restart_vms: bool,
-    /// How long the VMs of the first host must run well before the second host begins.
+    /// How long the VMs of the first host must run well before the second host begins. The same holds for each restarted VM.
     pub watch: Span,
 }
 
@@ -52,7 +52,7 @@ table! {
         Check => "checking it",
         /// It is active again, and its VMs return.
         Return => "bringing its VMs back",
-        /// The VMs of the first host must run well for a while.
+        /// The VMs of the first host, and those that the run has restarted, must run well for a while.
         Watch => "watching its VMs",
     }
     /// What Belay does in the step, after the name of the host and a colon.

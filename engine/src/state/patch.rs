@@ -8,7 +8,7 @@ use belay_proto::check::Found;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::{clean, several};
-use belay_proto::{BootId, Code, NodeId, NodeMode, RequestId, Timestamp};
+use belay_proto::{BootId, Code, NodeId, NodeMode, RequestId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,6 +45,9 @@ pub(crate) struct PatchRun {
     pub(crate) paused: Option<String>,
     /// Set while the host cleans up, before it is skipped or the run is aborted.
     pub(crate) choice: Option<PatchChoice>,
+    /// What the run has shut down in this turn, because it could not migrate.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) restarted: BTreeSet<ServiceName>,
 }
 
 /// What the plan has decided.
@@ -113,6 +116,7 @@ impl State {
             refilled: self.context.time,
             paused: None,
             choice: None,
+            restarted: BTreeSet::new(),
         });
         self.change_patch(PatchChange::Begin(PatchStep::Wait));
         self.answer(id, Code::Success, "");
@@ -227,7 +231,9 @@ impl State {
         let text = format!("patching {}: {}", self.node_name(host), step.words());
         let cause = self.context.note(node_event(EventName::PatchStep, host, text), None);
         match step {
-            PatchStep::Wait | PatchStep::Watch => {}
+            PatchStep::Wait => {}
+            // A VM may have crashed since its last success, for example before a pause of the run.
+            PatchStep::Watch => self.services.await_passes(&run.restarted, true),
             PatchStep::Return => self.set_mode_for_patch(host, NodeMode::Active, cause),
             _ if run.choice.is_some() => {}
             _ => self.set_mode_for_patch(host, NodeMode::Maintenance, cause),
@@ -266,6 +272,7 @@ impl State {
         if run.step == PatchStep::Empty && !run.is_touched {
             self.set_mode_for_patch(host, NodeMode::Active, cause);
         }
+        self.services.await_passes(&std::mem::take(&mut run.restarted), false);
         if run.step >= PatchStep::Return {
             run.done.push(run.left.remove(0));
         } else if !aborts {
@@ -287,5 +294,6 @@ belay_proto::since! {
     struct PatchRun {
         V0_3: by, began, options, left, done, skipped, has_ended, step, since, boots, order, awaited, failure, known, paused,
             choice, is_touched, refilled;
+        V0_4: restarted;
     }
 }

@@ -17,6 +17,8 @@ pub struct AssignedGuest {
     pub program: Option<String>,
     /// The verdict that the cluster has.
     pub hang: Option<Hang>,
+    /// Whether the cluster waits to hear that `program` succeeds.
+    pub awaits_pass: bool,
 }
 
 impl AssignedGuest {
@@ -28,6 +30,7 @@ impl AssignedGuest {
             timeout: vm.hang_timeout,
             program: if record.frozen { None } else { vm.status_program.clone() },
             hang: record.hang(),
+            awaits_pass: record.guest.awaits_pass,
         })
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct Patch {
     /// Shut down VMs that cannot migrate, and start them again as soon as a host can
     #[arg(long)]
     restart_vms: bool,
-    /// How long the VMs of the first host must run well before the second host begins
+    /// How long the VMs of the first host, and each restarted VM, must run well before the run goes on
     #[arg(long, value_name = "SPAN", default_value = "5m")]
     watch: Span,
     /// Only show the present run until its end, or the result of the last one

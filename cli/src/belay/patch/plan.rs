@@ -72,8 +72,9 @@ impl Plan {
         if !self.restarts.is_empty() {
             let _ = writeln!(
                 out,
-                "These are SHUT DOWN, and start again as soon as a host can run them:\n  {}",
-                self.restarts.join("\n  ")
+                "These are SHUT DOWN, and start again as soon as a host can run them:\n  {}\nEach must then run for {} before the run goes on.",
+                self.restarts.join("\n  "),
+                self.watch_ms
             );
         }
         plain(&out)

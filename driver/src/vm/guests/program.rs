@@ -37,6 +37,11 @@ impl ProgramRuns {
         (self.has_succeeded, self.is_unexplained, self.failed) = (true, false, None);
     }
 
+    /// Whether it has succeeded since the guest booted, and has not failed since.
+    pub(super) fn passes(&self) -> bool {
+        self.has_succeeded && !self.is_unexplained && self.failed.is_none()
+    }
+
     /// Returns whether the log should have this failure.
     pub(super) fn has_failed(&mut self, now: Moment, times: Times) -> bool {
         if self.has_succeeded {

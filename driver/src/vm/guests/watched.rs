@@ -202,6 +202,11 @@ impl Watched {
         if hang.is_none() {
             (self.screenshot, self.others) = (None, Others::Well);
         }
+        let is_well = self.state == ServiceState::Started && hang.or(self.order.hang).is_none();
+        if is_well && self.order.awaits_pass && self.program.passes() {
+            // Each reading repeats this until the state shows it.
+            return Some(Seen::ProgramPasses);
+        }
         let is_told = self.told.is_some_and(|(told, at)| told == hang && now.since(at) < TELL_AGAIN);
         if hang == self.order.hang || is_told || self.needs_screenshot() || self.state == ServiceState::Stopping {
             return None;

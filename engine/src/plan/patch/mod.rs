@@ -4,6 +4,7 @@
 //! not ready, and no time limit lets the run go on.
 
 mod obstacles;
+mod restarts;
 
 use super::Plan;
 use crate::life::{AfterStop, Phase};
@@ -67,10 +68,10 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    let run = Turn::of(state)?.run;
+    let turn @ Turn { run, .. } = Turn::of(state)?;
     let asked = run.order.map(|order| order.time).into_iter().chain([state.checks().begun()]);
     let limits = [SETTLES_WITHIN, PATIENCE, run.options.watch].map(|span| run.since + span);
-    asked.map(|at| at + ASK_EVERY).chain(limits).filter(|at| *at > state.time()).min()
+    asked.map(|at| at + ASK_EVERY).chain(limits).chain(turn.restart_deadlines()).filter(|at| *at > state.time()).min()
 }
 
 /// What the present step waits for; may be empty.
@@ -124,6 +125,7 @@ impl<'a> Turn<'a> {
             PatchStep::After => PatchStep::Check,
             PatchStep::Check => PatchStep::Return,
             PatchStep::Return if done.is_empty() && left.len() > 1 && !options.watch.is_zero() => PatchStep::Watch,
+            PatchStep::Return if !self.run.restarted.is_empty() => PatchStep::Watch,
             PatchStep::Return | PatchStep::Watch => return None,
         })
     }
@@ -150,6 +152,7 @@ impl<'a> Turn<'a> {
             PatchStep::Return => self.bring_back(),
             PatchStep::Watch => {
                 pause_for(self.ailment())?;
+                self.run.restarted.iter().try_for_each(|name| self.await_restart(name))?;
                 let time = self.run.options.watch;
                 wait_for((!self.has_lasted(time)).then(|| format!("for {time}")))
             }
@@ -212,6 +215,7 @@ impl<'a> Turn<'a> {
                 let is_blocked = matches!(it.moves.waits, Some(MoveWait::Blocked(_)));
                 is_free && is_blocked && (it.moves.rounds >= FAILED_ROUNDS || overview.pinned(name, &input).is_some())
             }) {
+                self.await_replicas(name)?;
                 let then = AfterStop::Start { prefer: None, avoid: None };
                 let stop = ServiceOrder::Stop { then, why: StopReason::Patch { host } };
                 return Err(Open::Needs(Box::new(Decision::Service(name.clone(), stop))));

@@ -132,7 +132,7 @@ impl Turn<'_> {
             return Some(format!("{name} migrates"));
         }
         let blocker = self.state.patch_blockers(self.host, self.run.options.restart_vms).into_iter().next();
-        blocker.or_else(|| self.state.lack_without(self.host))
+        blocker.or_else(|| self.state.lack_without(self.host)).or_else(|| self.lack_of_replicas())
     }
 
     /// Why the host must not be updated or rebooted now.

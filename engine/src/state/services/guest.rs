@@ -1,5 +1,6 @@
 //! What a record knows of a VM that hangs or dies again and again. `plan/hangs.rs` decides what follows from a hang.
 
+use super::Services;
 use super::managed::ManagedService;
 use super::record::{Search, ServiceRecord};
 use super::trouble::Trouble;
@@ -9,8 +10,9 @@ use crate::state::journal::Cause;
 use belay_proto::guest::{Crashes, Hang, Hung, Screenshot};
 use belay_proto::history::EventName;
 use belay_proto::text::clean;
-use belay_proto::{NodeId, Rule, Span, Timestamp};
+use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A series of crashes ends after this time without one.
 const SERIES_ENDS_AFTER: Span = Span::seconds(600);
@@ -34,9 +36,12 @@ pub struct GuestRecord {
     pub screenshot: Option<Screenshot>,
     /// Set since its first crash.
     pub crashes: Option<Crashes>,
+    /// `belay patch` has restarted it, and waits for a success of its `status_program`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_pass: bool,
 }
 
-belay_proto::since! { struct GuestRecord { V0_3: hang, restarts, screenshot, crashes; } }
+belay_proto::since! { struct GuestRecord { V0_3: hang, restarts, screenshot, crashes; V0_4: awaits_pass; } }
 
 impl GuestRecord {
     pub(super) fn is_default(&self) -> bool {
@@ -102,6 +107,15 @@ pub(crate) fn hang_words(what: Hung) -> &'static str {
         Hung::Guest => "its guest has no heartbeat, and uses neither its disks nor its network",
         Hung::Qemu => "its QEMU does not answer",
         Hung::Program => "its status_program fails",
+    }
+}
+
+impl Services {
+    /// Sets whether the hosts of these VMs have to report a success of their `status_program`.
+    pub(in crate::state) fn await_passes(&mut self, names: &BTreeSet<ServiceName>, awaits: bool) {
+        for name in names {
+            self.change(name, |record| record.guest.awaits_pass = awaits);
+        }
     }
 }
 

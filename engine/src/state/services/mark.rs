@@ -151,6 +151,7 @@ pub(super) struct Told {
     /// Whether its guest stands still.
     paused: bool,
     hang: Option<Hang>,
+    awaits_pass: bool,
     tree: Option<Box<TreeRecord>>,
 }
 
@@ -182,6 +183,7 @@ impl Mark {
                 frozen: record.frozen,
                 paused: record.standstill().is_some(),
                 hang: record.hang(),
+                awaits_pass: record.guest.awaits_pass,
                 tree: Abilities::of(name).stops_in_part.then(|| Box::new(record.tree.clone())),
             }),
             ..Self::default()

@@ -16,7 +16,7 @@ use crate::state::services::stored_waits::StartWait;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use crate::state::shutdown::GOES_DOWN;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, Span};
+use belay_proto::{Code, NodeId, Rule, Span};
 use std::collections::BTreeSet;
 
 /// The pauses after the first round in which no member could start a service, or take it by migration. They double each time.
@@ -190,6 +190,12 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
         StopReason::Patch { host } => {
             // It could not migrate back either.
             record.home = None;
+            if service.context.has(Rule::PatchWaitsForRestartedVms)
+                && let Some(run) = &mut service.context.patch
+            {
+                run.restarted.insert(service.name.clone());
+                record.guest.awaits_pass = true;
+            }
             (
                 EventName::StopsForPatch,
                 format!("cannot migrate, and is stopped so that {} can be patched", service.place(host)),

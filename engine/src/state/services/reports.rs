@@ -248,6 +248,7 @@ impl ManagedService<'_> {
             Seen::Resumed => self.show_trouble(from, None),
             Seen::Transfers(transfer) => self.note_transfer(*transfer),
             Seen::Switched { pause } => self.note_pause(*pause),
+            Seen::ProgramPasses => self.record.guest.awaits_pass &= !self.record.phase.serves(),
             Seen::Rebooted => self.rebooted(from),
             Seen::Health { hang, screenshot } => self.note_health(from, *hang, screenshot.as_ref()),
         }

@@ -129,7 +129,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::Resumed => "resumed",
             Seen::Rebooted => "rebooted",
             Seen::Panicked { .. } => "panicked",
-            Seen::Health { .. } => "hang",
+            Seen::Health { .. } | Seen::ProgramPasses => "hang",
             Seen::IoError { .. } | Seen::DiskLock(_) => "io error",
             Seen::Unknown { .. } => "unknown",
             Seen::ResourceFailed { .. } => "resource failed",

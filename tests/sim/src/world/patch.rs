@@ -4,8 +4,10 @@ use crate::scenario::rules::{Operation, Outcome};
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::sim::{HostEvent, Sim};
 use belay_engine::node::Event;
-use belay_proto::patch::{PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
-use belay_proto::{ClusterRequest, NodeId, Span};
+use belay_proto::entry::Request;
+use belay_proto::history::EventName;
+use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
+use belay_proto::{ClusterRequest, NodeId, Rule, Span};
 use std::collections::BTreeMap;
 
 /// VMs may have to wait long for a host that had trouble again and again. The run pauses after an hour.
@@ -73,9 +75,31 @@ impl Sim {
         };
         let other = self.patching.units.iter().find(is_out).map(|((other, _), _)| format!("node{other} is out"));
         let left = self.shape.all().find(|vm| self.places(&vm.name).contains(&host.0));
-        if let Some(what) = other.or(left.map(|vm| format!("{} runs there", vm.name))) {
+        let left = left.map(|vm| format!("{} runs there", vm.name));
+        if let Some(what) = other.or(left).or_else(|| self.still_down_for_patch(host)) {
             self.report_violation("S14", format!("node{host} is patched while {what}"));
         }
+    }
+
+    /// A VM that the turn of a finished host has shut down, and that has not been started since.
+    fn still_down_for_patch(&self, host: NodeId) -> Option<String> {
+        let mut requests = self.facts.requests.values().map(|asked| &asked.request);
+        if requests
+            .any(|it| matches!(it, Request::Cluster(ClusterRequest::SteerPatch { choice: PatchChoice::Skip, .. })))
+        {
+            // The administrator may have ended that wait.
+            return None;
+        }
+        let state = self.daemon(host)?.node.state();
+        let done = state.patch_status(None)?.done;
+        let (name, _) = state.services().find(|(_, record)| {
+            let mut names = record.chain.iter().rev().filter_map(|event| event.name);
+            let last = names.find(|name| matches!(name, EventName::StopsForPatch | EventName::Started));
+            last == Some(EventName::StopsForPatch)
+                && record.down_since.is_some()
+                && record.ran_on.is_some_and(|former| done.contains(&former))
+        })?;
+        state.protocol().has(Rule::PatchWaitsForRestartedVms).then(|| format!("{name} is still down"))
     }
 
     fn patch_run(&self) -> Option<PatchStatus> {
@@ -96,7 +120,8 @@ impl Sim {
             let run = self.patch_run();
             let step = run.as_ref().map(|run| (run.host(), run.step));
             let lacks = |run: &PatchStatus| {
-                let has_no_place = ["room", "quorum", "cannot be started"].iter().any(|word| run.detail.contains(word));
+                let has_no_place =
+                    ["room", "quorum", "cannot be started", "is down"].iter().any(|word| run.detail.contains(word));
                 run.step == PatchStep::Wait && has_no_place
                     || run.state == PatchState::Paused
                         && run.detail.contains(": ")
