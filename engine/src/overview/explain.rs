@@ -1,12 +1,12 @@
 //! Explains placement: the obstacle on each host, and the sentence that says what a service waits for.
 
 use super::Overview;
-use crate::placement::{Obstacle, Weighed, makes_group};
+use crate::placement::{Input, Obstacle, Wanted, Weighed, makes_group};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, Hindrance};
 use belay_config::model::Policy;
 use belay_proto::control::HostVerdict;
-use belay_proto::{Code, NodeId, NodeMode, ServiceName};
+use belay_proto::{Code, NodeId, NodeMode, Rule, ServiceName};
 
 /// How many hosts a sentence names.
 const NAMED: usize = 8;
@@ -167,6 +167,23 @@ impl<'a> Overview<'a> {
         let there = |name: &&ServiceName| self.services.get(name).is_some_and(|r| r.phase.may_run_on(node));
         let other = vms.into_iter().flatten().filter(|name| *name != own).find(there);
         other.map_or_else(|| "another VM".to_owned(), ToString::to_string)
+    }
+
+    /// Why a service cannot start. If the active hosts are full, this names one that only its mode keeps from helping.
+    pub(super) fn no_place_to_start(self, wanted: &Wanted<'_>, weighed: &[Weighed], input: &Input) -> CannotStart {
+        let mut wait = self.no_place(wanted.name, wanted.policy, weighed);
+        let idle = |host: &Weighed| match host.obstacle? {
+            Obstacle::Mode(mode) if input.obstacle_if_available(wanted, host.node).is_none() => Some((host.node, mode)),
+            _ => None,
+        };
+        if self.context.has(Rule::PatchGivesItsHostBack)
+            && wait.reason.is_about_room()
+            && wanted.owner.is_none()
+            && let Some((details, (host, mode))) = wait.details.as_mut().zip(weighed.iter().find_map(idle))
+        {
+            *details = format!("{details}; {} has room, but is in {}", self.context.node_name(host), mode.word());
+        }
+        wait
     }
 
     /// Why no host can take a service.

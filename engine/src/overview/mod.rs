@@ -155,7 +155,7 @@ impl<'a> Overview<'a> {
         let place = match record.search.prefer.filter(|prefer| free(*prefer)).or_else(|| best(&weighed)) {
             Some(node) => Place::On(node),
             None if tried => Place::Exhausted,
-            None => Place::Wait(self.no_place(name, policy, &weighed)),
+            None => Place::Wait(self.no_place_to_start(&record.wanted(name, policy), &weighed, input)),
         };
         (place, weighed)
     }

@@ -177,8 +177,13 @@ impl Input {
             if host.takes_trees && !Abilities::of(wanted.name).needs_hypervisor { None } else { host.unavailable }
         };
         let unavailable = self.hosts.get(&node).map_or(Some(Obstacle::Offline), of_host);
-        unavailable
-            .or_else(|| (!self.allows(wanted.policy, node)).then_some(Obstacle::Domain))
+        unavailable.or_else(|| self.obstacle_if_available(wanted, node))
+    }
+
+    /// The first obstacle that a host would have if it were online and active.
+    pub(crate) fn obstacle_if_available(&self, wanted: &Wanted<'_>, node: NodeId) -> Option<Obstacle> {
+        (!self.allows(wanted.policy, node))
+            .then_some(Obstacle::Domain)
             .or_else(|| {
                 if mutant::is(Mutant::SuspectsIgnored) {
                     return None;

@@ -81,6 +81,8 @@ const PLANS: &[Plan] = &[
     better_hosts::PLAN,
     dependants_first::PLAN,
     place::PLAN,
+    // Only placement shows which services are left without a host.
+    patch::give_back::PLAN,
     // A service that found no host to migrate to is stopped now, also where an older protocol allows only one pass.
     leaving::AGAIN,
     shutdown::PLAN,

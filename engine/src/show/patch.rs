@@ -2,9 +2,11 @@
 
 use crate::plan;
 use crate::state::State;
+use crate::state::patch::PatchRun;
 use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::patch::{PatchOrder, PatchState, PatchStatus};
+use belay_proto::patch::{PatchOrder, PatchState, PatchStatus, PatchStep};
+use belay_proto::text::several;
 
 impl State {
     /// The present run or the last one, for a host with this order.
@@ -14,7 +16,7 @@ impl State {
         let (state, detail) = match &run.paused {
             _ if run.left.is_empty() => (PatchState::Done, String::new()),
             _ if run.has_ended => (PatchState::Aborted, String::new()),
-            Some(why) => (PatchState::Paused, why.clone()),
+            Some(why) => (PatchState::Paused, format!("{why}{}", about_host(self, run))),
             None => (PatchState::Running, plan::patch::waits_for(self)),
         };
         Some(PatchStatus {
@@ -41,6 +43,25 @@ impl State {
 pub(super) fn alarm(state: &State) -> Option<Alarm> {
     let run = state.overview().context.patch_run()?;
     let (why, host) = (run.paused.as_ref()?, state.node_name(*run.left.first()?));
-    let text = format!("belay patch has paused at {host}: {why}; correct that, then: belay patch --resume");
-    Some(AlarmKind::PatchPaused.alarm(text).on([host]))
+    let more = about_host(state, run);
+    let text = format!("belay patch has paused at {host}: {why}; correct that, then: belay patch --resume{more}");
+    let stranded = plan::patch::give_back::waiting(state).map(|(names, _)| names).unwrap_or_default();
+    Some(AlarmKind::PatchPaused.alarm(text).on([host]).of(stranded))
+}
+
+/// Further sentences about a pause, if services need the host of the run or have got it back.
+fn about_host(state: &State, run: &PatchRun) -> String {
+    let host = run.left.first().map(|host| state.node_name(*host)).unwrap_or_default();
+    if let Some((names, why)) = plan::patch::give_back::waiting(state) {
+        let names = several(&Vec::from_iter(names.iter().map(ToString::to_string)));
+        format!(
+            ". Only {host} could run {names}, and Belay gives it back as soon as that is safe, but {why}. To use it anyway: \
+             belay patch --abort, and then: belay maintenance {host} --off"
+        )
+    } else if run.is_given_back && run.step == PatchStep::Wait {
+        let reboot = if run.options.reboot { ", including the reboot" } else { "" };
+        format!(". {host} is back in service, and its turn will start over{reboot}")
+    } else {
+        String::new()
+    }
 }

@@ -8,14 +8,14 @@ use belay_proto::check::Found;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::{clean, several};
-use belay_proto::{BootId, Code, NodeId, NodeMode, RequestId, ServiceName, Timestamp};
+use belay_proto::{BootId, Code, NodeId, NodeMode, RequestId, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest text of a failure, in characters.
 const FAILURE_MAX: usize = 400;
 /// The reason of the maintenance. The run ends only one that has this reason, also if an aborted run has left it.
-const MODE_REASON: &str = "belay patch";
+pub(crate) const MODE_REASON: &str = "belay patch";
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct PatchRun {
@@ -39,7 +39,7 @@ pub(crate) struct PatchRun {
     /// What the checks of a host found before it was emptied. A later run needs that too, if this one leaves the host in maintenance.
     pub(crate) known: BTreeMap<NodeId, Vec<Found>>,
     /// Whether the update of the host has begun, in this run or in an aborted one.
-    is_touched: bool,
+    pub(crate) is_touched: bool,
     /// Since when the VMs of the host must run well.
     pub(crate) refilled: Timestamp,
     pub(crate) paused: Option<String>,
@@ -48,6 +48,15 @@ pub(crate) struct PatchRun {
     /// What the run has shut down in this turn, because it could not migrate.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) restarted: BTreeSet<ServiceName>,
+    /// Whether the host is known to have no update that is under way, or that has failed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_intact: bool,
+    /// The run has left out the update or the reboot in order to give the host back, so its turn has to start over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_cut_short: bool,
+    /// The host is active before the end of its turn, because a service had no other host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_given_back: bool,
 }
 
 /// What the plan has decided.
@@ -58,6 +67,10 @@ pub(crate) enum PatchChange {
     /// The answers to the present order would be out of date.
     Withdraw,
     Pause(String),
+    /// The host leaves out its update or its reboot, and cleans up.
+    CutShort,
+    /// The host becomes active for these services, which have no other one.
+    GiveBack(String),
     /// The turn of the host is over.
     EndTurn,
 }
@@ -117,6 +130,9 @@ impl State {
             paused: None,
             choice: None,
             restarted: BTreeSet::new(),
+            is_intact: false,
+            is_cut_short: false,
+            is_given_back: false,
         });
         self.change_patch(PatchChange::Begin(PatchStep::Wait));
         self.answer(id, Code::Success, "");
@@ -141,8 +157,9 @@ impl State {
             run.paused = None;
             if choice == PatchChoice::Resume {
                 // No update begins on the word of old answers.
-                let step =
-                    if matches!(run.step, PatchStep::Before | PatchStep::Update) { PatchStep::Empty } else { run.step };
+                let starts_over = matches!(run.step, PatchStep::Before | PatchStep::Update)
+                    || std::mem::take(&mut run.is_cut_short) && run.choice.is_none();
+                let step = if starts_over { PatchStep::Empty } else { run.step };
                 run.refilled = self.context.time;
                 self.begin_step(&mut run, host, step);
             } else if run.choice.replace(choice).is_none()
@@ -187,7 +204,15 @@ impl State {
         let Some((mut run, host)) = self.take_patch() else { return };
         match change {
             PatchChange::Begin(step) => self.begin_step(&mut run, host, step),
-            PatchChange::Order(task, hosts) => (run.order, run.awaited) = (Some(self.order(task)), hosts),
+            PatchChange::Order(task, hosts) => {
+                run.is_intact &= task != PatchTask::Update;
+                (run.order, run.awaited) = (Some(self.order(task)), hosts);
+            }
+            PatchChange::CutShort => {
+                (run.is_cut_short, run.is_intact) = (true, true);
+                self.begin_step(&mut run, host, PatchStep::After);
+            }
+            PatchChange::GiveBack(services) => self.give_back(&mut run, host, &services),
             PatchChange::Withdraw => run.order = None,
             PatchChange::Pause(why) => {
                 let text = format!("belay patch has paused at {}: {why}", self.node_name(host));
@@ -197,6 +222,16 @@ impl State {
             PatchChange::EndTurn => self.end_turn(&mut run, host),
         }
         self.context.patch = Some(run);
+    }
+
+    fn give_back(&mut self, run: &mut PatchRun, host: NodeId, services: &str) {
+        let text = format!("belay patch gives {} back, because no other host can run {services}", self.node_name(host));
+        let cause = self.context.note(node_event(EventName::PatchStep, host, text), None);
+        self.set_mode_for_patch(host, NodeMode::Active, cause);
+        run.is_given_back = true;
+        if std::mem::take(&mut run.is_cut_short) || run.step == PatchStep::Empty {
+            self.begin_step(run, host, PatchStep::Wait);
+        }
     }
 
     fn order(&self, task: PatchTask) -> PatchOrder {
@@ -213,7 +248,9 @@ impl State {
         match (run.step, step, self.node(host)) {
             (PatchStep::Wait, PatchStep::Empty, Some(node)) => {
                 run.is_touched = node.mode_reason == MODE_REASON;
-                if !run.is_touched {
+                run.is_intact = !run.is_touched && self.context.has(Rule::PatchGivesItsHostBack);
+                // A host that was given back may have findings from its update, which must still count as new.
+                if !std::mem::take(&mut run.is_given_back) && !run.is_touched {
                     run.known.insert(host, node.check.found.clone());
                 }
             }
@@ -235,7 +272,7 @@ impl State {
             // A VM may have crashed since its last success, for example before a pause of the run.
             PatchStep::Watch => self.services.await_passes(&run.restarted, true),
             PatchStep::Return => self.set_mode_for_patch(host, NodeMode::Active, cause),
-            _ if run.choice.is_some() => {}
+            _ if run.choice.is_some() || run.is_given_back => {}
             _ => self.set_mode_for_patch(host, NodeMode::Maintenance, cause),
         }
         if step == PatchStep::Check {
@@ -264,6 +301,7 @@ impl State {
         let text = match run.step {
             step if step == PatchStep::Wait || !run.is_touched => format!("{name} is not patched"),
             PatchStep::Return | PatchStep::Watch => format!("{name} is patched"),
+            _ if run.is_given_back => format!("{name} is updated, but has not passed all checks; run: belay doctor"),
             _ => format!(
                 "{name} may be patched in part, and keeps its mode; after a look at it: belay maintenance {name} --off"
             ),
@@ -273,6 +311,7 @@ impl State {
             self.set_mode_for_patch(host, NodeMode::Active, cause);
         }
         self.services.await_passes(&std::mem::take(&mut run.restarted), false);
+        (run.is_intact, run.is_cut_short, run.is_given_back) = (false, false, false);
         if run.step >= PatchStep::Return {
             run.done.push(run.left.remove(0));
         } else if !aborts {
@@ -294,6 +333,6 @@ belay_proto::since! {
     struct PatchRun {
         V0_3: by, began, options, left, done, skipped, has_ended, step, since, boots, order, awaited, failure, known, paused,
             choice, is_touched, refilled;
-        V0_4: restarted;
+        V0_4: restarted, is_intact, is_cut_short, is_given_back;
     }
 }

@@ -3,6 +3,7 @@
 //! What must never happen here: a host is updated or rebooted while it has a VM, or while the cluster needs it. What is unknown is
 //! not ready, and no time limit lets the run go on.
 
+pub(crate) mod give_back;
 mod obstacles;
 mod restarts;
 
@@ -17,7 +18,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::MoveWait;
 use belay_proto::patch::{PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::several;
-use belay_proto::{NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -81,9 +82,12 @@ pub(crate) fn waits_for(state: &State) -> String {
 
 /// What a host has to do now. It may learn of an order late, so the conditions must still hold.
 pub(crate) fn order_for(state: &State, me: NodeId) -> Option<PatchOrder> {
-    let turn =
-        Turn::of(state).filter(|turn| turn.run.awaited.contains(&me) && state.overview().membership.is_online(me))?;
+    let turn = Turn::even_if_paused(state)
+        .filter(|turn| turn.run.awaited.contains(&me) && state.overview().membership.is_online(me))?;
     turn.run.order.filter(|order| match order.task {
+        // A paused run may have to give its host back, which cleans up first.
+        PatchTask::After if state.protocol().has(Rule::PatchGivesItsHostBack) => true,
+        _ if turn.run.paused.is_some() => false,
         PatchTask::Ready | PatchTask::After => true,
         PatchTask::Before | PatchTask::Update | PatchTask::Reboot => !turn.has_rebooted(me) && turn.in_use().is_none(),
     })
@@ -92,7 +96,11 @@ pub(crate) fn order_for(state: &State, me: NodeId) -> Option<PatchOrder> {
 impl<'a> Turn<'a> {
     /// None while the run has paused.
     fn of(state: &'a State) -> Option<Self> {
-        let run = state.overview().context.patch_run().filter(|run| run.paused.is_none())?;
+        Self::even_if_paused(state).filter(|turn| turn.run.paused.is_none())
+    }
+
+    fn even_if_paused(state: &'a State) -> Option<Self> {
+        let run = state.overview().context.patch_run()?;
         Some(Self { state, run, host: *run.left.first()? })
     }
 
@@ -226,7 +234,7 @@ impl<'a> Turn<'a> {
 
     fn check(self) -> Step {
         wait_for(self.unchecked())?;
-        let (finding, checked) = (self.new_finding(), self.state.checks().begun());
+        let (finding, checked) = (self.new_finding(|_| true), self.state.checks().begun());
         if self.run.since + SETTLES_WITHIN <= checked {
             pause_for(finding)
         } else if finding.is_some() && checked + ASK_EVERY <= self.state.time() {

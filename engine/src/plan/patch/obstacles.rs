@@ -6,7 +6,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::membership::record::Standing;
 use crate::state::services::IndexKey;
-use belay_proto::check::Found;
+use belay_proto::check::{FindingKind, Found};
 use belay_proto::patch::PatchStep;
 use belay_proto::text::several;
 use belay_proto::{NodeId, NodeMode};
@@ -93,7 +93,10 @@ impl Turn<'_> {
         } else if context.shutdown.is_some() || context.goes_down() && context.hosts_shut_down != [self.host].into() {
             // The host of this turn may be the only member for a moment, while the daemon of the other one restarts.
             Some("the cluster shuts down".to_owned())
-        } else if (PatchStep::Empty..=PatchStep::Check).contains(&step) && self.node()?.mode == NodeMode::Active {
+        } else if (PatchStep::Empty..=PatchStep::Check).contains(&step)
+            && !self.run.is_given_back
+            && self.node()?.mode == NodeMode::Active
+        {
             Some("an administrator has ended its maintenance".to_owned())
         } else {
             self.required_hosts().find(is_lost).map(|id| format!("{} was lost, or has rebooted", context.node_name(id)))
@@ -148,14 +151,14 @@ impl Turn<'_> {
     }
 
     /// What `belay doctor` says of the host, and did not say before.
-    pub(super) fn new_finding(self) -> Option<String> {
+    pub(super) fn new_finding(self, counts: fn(FindingKind) -> bool) -> Option<String> {
         let within = |new: &[String], old: &[String]| new.iter().all(|name| old.contains(name));
         let is_known = |new: &Found| {
             self.run.known.get(&self.host).into_iter().flatten().any(|old| {
                 old.finding == new.finding && within(&new.vms, &old.vms) && within(&new.services, &old.services)
             })
         };
-        let new = self.node()?.check.found.iter().find(|found| !is_known(found))?;
+        let new = self.node()?.check.found.iter().find(|found| counts(found.finding.kind) && !is_known(found))?;
         let names = [new.vms.as_slice(), &new.services].concat();
         let about = if names.is_empty() { String::new() } else { format!(" for {}", several(&names)) };
         Some(format!("belay doctor finds something new there{about}: {}", new.finding.text))
