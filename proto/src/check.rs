@@ -78,6 +78,8 @@ pub enum FindingKind {
     StorageSetting,
     /// The storage would keep the locks of a dead host.
     StorageLock,
+    /// A file in a folder such as `patch.d` does not run, because of its name or its mode.
+    SkippedProgram,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -161,7 +163,7 @@ crate::since! {
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
         SERVICES: Resource;
         V0_3: AfterBoot;
-        V0_4: StorageSetting, StorageLock;
+        V0_4: StorageSetting, StorageLock, SkippedProgram;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

@@ -7,7 +7,7 @@
 //! than its time limit.
 
 use super::{Board, programs, spawn};
-use belay_system::program::Program;
+use belay_system::program::{Naming, Program, in_folders};
 use belay_system::secrets::Secrets;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -75,7 +75,7 @@ fn if_slow<T>(notify: impl FnOnce() + Send, work: impl FnOnce() -> T) -> T {
 
 /// Runs all programs, and returns the objection that stands afterwards.
 fn ask(folders: &[PathBuf], earlier: Option<Objection>) -> Option<Objection> {
-    let mut programs = programs::executables(folders);
+    let mut programs = in_folders(folders, Naming::PatchSteps).programs;
     programs.retain(|name, _| name.split('-').next() == Some("fenceable"));
     let answers = belay_system::side_by_side(&Vec::from_iter(programs.into_values()), |path| {
         [run(path).inspect_err(|error| tracing::warn!("{} gave no answer: {error}", path.display()))]

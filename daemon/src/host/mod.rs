@@ -9,6 +9,7 @@ mod gfs2;
 mod links;
 mod names;
 mod power_button;
+mod program_folders;
 mod quorum_device;
 mod storage;
 #[cfg(test)]
@@ -39,6 +40,7 @@ const CHECKS: &[Check] = &[
     ("its clock", clock::findings),
     ("its lock manager", gfs2::findings),
     ("the programs of fenced.d", after_fencing::findings),
+    ("its program folders", program_folders::findings),
     ("its automatic updates", updates::findings),
     ("its power button", power_button::findings),
     ("its watchdog", watchdog::findings),

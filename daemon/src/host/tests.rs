@@ -71,3 +71,15 @@ async fn a_check_that_hangs_ends_no_round_late_and_has_only_one_thread() {
     }
     assert_eq!(BEGUN.load(SeqCst), 2, "once before it hung, and once after");
 }
+
+#[test]
+fn a_program_that_is_not_executable_is_found_in_each_folder() {
+    let etc = tempfile::tempdir().unwrap();
+    for folder in ["cluster/patch.d", "cluster/health.d", "cluster/fenced.d", "belay/hooks.d"] {
+        let path = etc.path().join(folder);
+        std::fs::create_dir_all(&path).unwrap();
+        std::fs::File::create(path.join("ready-db")).unwrap();
+        let expected = format!("{folder}/ready-db is not run");
+        assert!(program_folders::below(etc.path()).iter().any(|it| it.text.contains(&expected)), "{folder}");
+    }
+}

@@ -1,26 +1,149 @@
-//! Finds the programs in folders such as `health.d`.
+//! Finds the programs in `health.d`, `fenced.d`, `hooks.d` and `patch.d`, and says why the other files there do not run.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-/// Editors and package managers leave such copies.
+/// Editors and package managers leave copies with these marks in their names.
 const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".dpkg-", ".rpm", ".ucf-"];
+/// A name with one of these endings is certainly such a copy.
+const ENDINGS: [&str; 12] = [
+    "~",
+    ".bak",
+    ".orig",
+    ".dpkg-old",
+    ".dpkg-dist",
+    ".dpkg-new",
+    ".rpmnew",
+    ".rpmsave",
+    ".rpmorig",
+    ".ucf-old",
+    ".ucf-dist",
+    ".ucf-new",
+];
+const PATCH_STEPS: [&str; 5] = ["ready", "before", "update", "after", "fenceable"];
 
-/// The files by name. Each hides those of the same name in the folders before it, and so does a link to `/dev/null`. A broken link
-/// is listed, so that its failure is seen.
+/// Which names the programs of a folder may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Naming {
+    /// Any name without the mark of a copy.
+    Any,
+    /// Any name that does not end like a copy. Released versions run a hook such as `mail.bakery`.
+    Hooks,
+    /// `STEP` or `STEP-…`, without the mark of a copy.
+    PatchSteps,
+}
+
+/// Why a file does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Skip {
+    /// An editor or a package manager has left it, so this is no mistake.
+    Copy,
+    /// Its name has this mark of a copy, perhaps by accident.
+    Mark(&'static str),
+    /// It is executable, and its name belongs to no step of `belay patch`.
+    NoStep,
+    /// Only its mode keeps it from running.
+    NotExecutable,
+}
+
+/// The files of some folders, by name.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// Those to run. A broken link is among them, so that its failure is seen.
+    pub programs: BTreeMap<String, PathBuf>,
+    /// Those that an administrator may expect to run.
+    pub skipped: BTreeMap<String, (PathBuf, Skip)>,
+}
+
+impl Listing {
+    /// A sentence about each skipped file, with the remedy.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.skipped.values().map(|(path, skip)| {
+            let why = match skip {
+                Skip::Copy => "it has the name of a backup copy; rename it".to_owned(),
+                Skip::Mark(mark) => format!("{mark} in its name marks a backup copy; rename it"),
+                Skip::NoStep => {
+                    format!("its name is not STEP or STEP-… for a step ({}); rename it", PATCH_STEPS.join(", "))
+                }
+                Skip::NotExecutable => "it is not executable; correct that with chmod +x".to_owned(),
+            };
+            let path = path.to_string_lossy().replace(char::is_control, "?");
+            format!("{path} is not run, because {why}, or move it out of that folder")
+        })
+    }
+}
+
+/// Lists folders. Each file hides those of the same name in the folders before it, and so does a link to `/dev/null`.
 #[must_use]
-pub fn in_folders(folders: &[PathBuf]) -> BTreeMap<String, PathBuf> {
-    let mut files = BTreeMap::new();
-    for entry in folders.iter().flat_map(fs::read_dir).flatten().flatten() {
-        let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
-        if name.starts_with('.') || COPIES.iter().any(|mark| name.contains(mark)) {
+pub fn in_folders(folders: &[PathBuf], naming: Naming) -> Listing {
+    let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
+    let files: BTreeMap<_, _> = entries.map(|it| (it.file_name().to_string_lossy().into_owned(), it.path())).collect();
+    let mut listing = Listing::default();
+    for (name, path) in files {
+        let file = fs::metadata(&path).ok();
+        if name.starts_with('.') || file.as_ref().is_some_and(|it| !it.is_file()) {
             continue;
         }
-        match fs::metadata(&path) {
-            Ok(file) if !file.is_file() => files.remove(&name),
-            _ => files.insert(name, path),
-        };
+        let is_executable = file.is_none_or(|it| it.mode() & 0o111 != 0);
+        match (wrong_name(&name, naming), is_executable) {
+            (None, true) => drop(listing.programs.insert(name, path)),
+            // Libraries, notes and data are not meant to run.
+            _ if name == "ceph-functions" || name.starts_with("README") => {}
+            (Some(_), false) => {}
+            (skip, _) => drop(listing.skipped.insert(name, (path, skip.unwrap_or(Skip::NotExecutable)))),
+        }
     }
-    files
+    listing
+}
+
+fn wrong_name(name: &str, naming: Naming) -> Option<Skip> {
+    if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+        return Some(Skip::Copy);
+    }
+    match naming {
+        Naming::Hooks => None,
+        Naming::PatchSteps if !name.split('-').next().is_some_and(|step| PATCH_STEPS.contains(&step)) => {
+            Some(Skip::NoStep)
+        }
+        Naming::Any | Naming::PatchSteps => COPIES.into_iter().find(|mark| name.contains(mark)).map(Skip::Mark),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_file_that_may_be_meant_to_run_is_run_or_named() {
+        for (naming, name, mode, runs, skip) in [
+            (Naming::PatchSteps, "before-db", 0o755, true, None),
+            (Naming::PatchSteps, "ready_backup", 0o755, false, Some(Skip::NoStep)),
+            (Naming::PatchSteps, "before.sh", 0o755, false, Some(Skip::NoStep)),
+            (Naming::PatchSteps, "10-before-db", 0o755, false, Some(Skip::NoStep)),
+            (Naming::PatchSteps, "after-db.bakery", 0o755, false, Some(Skip::Mark(".bak"))),
+            (Naming::PatchSteps, "fenceable-db", 0o644, false, Some(Skip::NotExecutable)),
+            (Naming::PatchSteps, "ceph-functions", 0o755, false, None),
+            (Naming::PatchSteps, "hosts.txt", 0o644, false, None),
+            (Naming::Any, "raid", 0o644, false, Some(Skip::NotExecutable)),
+            (Naming::Any, ".raid", 0o755, false, None),
+            (Naming::Hooks, "mail.orig", 0o755, false, Some(Skip::Copy)),
+            (Naming::Hooks, "mail.bakery", 0o755, true, None),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::File::create(folder.path().join(name))
+                .unwrap()
+                .set_permissions(fs::Permissions::from_mode(mode))
+                .unwrap();
+            let listing = in_folders(&[folder.path().to_owned()], naming);
+            assert_eq!(
+                (listing.programs.contains_key(name), listing.skipped.get(name).map(|it| it.1)),
+                (runs, skip),
+                "{name}"
+            );
+            assert_eq!(listing.warnings().any(|text| text.contains(name)), skip.is_some());
+        }
+    }
 }

@@ -21,7 +21,7 @@ use std::process::{Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 pub use child::end_with_this_thread;
-pub use folders::in_folders;
+pub use folders::{Listing, Naming, Skip, in_folders};
 
 /// How many bytes a program may print, unless the caller says otherwise.
 const OUTPUT_MAX: usize = 16 << 20;

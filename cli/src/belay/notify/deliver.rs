@@ -6,13 +6,12 @@ use crate::shared::config::fence_agents::find;
 use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
-use belay_system::program::Program;
+use belay_system::program::{Listing, Naming, Program, in_folders};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, thread};
@@ -33,23 +32,12 @@ pub(super) enum Way {
 pub(super) fn ways(notifications: &Notifications) -> Vec<Way> {
     let mail = Some(&notifications.mail).filter(|mail| !mail.is_empty()).cloned().map(Way::Mail);
     let webhook = notifications.webhook.clone().map(|url| Way::Webhook(url, notifications.clone()));
-    mail.into_iter().chain(webhook).chain(hooks().into_iter().map(Way::Hook)).collect()
+    mail.into_iter().chain(webhook).chain(hooks().programs.into_values().map(Way::Hook)).collect()
 }
 
-/// The programs in the folder, by name. Editors and package managers leave copies there whose names begin or end
-/// differently.
-pub(super) fn hooks() -> Vec<PathBuf> {
-    let folder = path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d");
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let copies = ["~", ".bak", ".rpmnew", ".rpmsave", ".dpkg-old", ".dpkg-dist", ".dpkg-new"];
-    let wanted = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let program = path.metadata().is_ok_and(|data| data.is_file() && data.permissions().mode() & 0o111 != 0);
-        program && !name.starts_with('.') && !copies.iter().any(|end| name.ends_with(end))
-    };
-    let mut hooks: Vec<PathBuf> = entries.filter(wanted).collect();
-    hooks.sort();
-    hooks
+/// The files in `hooks.d`.
+pub(super) fn hooks() -> Listing {
+    in_folders(&[path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d")], Naming::Hooks)
 }
 
 /// Sends a message on all ways at once. Returns the result of each.

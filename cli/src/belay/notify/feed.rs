@@ -44,7 +44,7 @@ impl Feed {
     pub(super) fn until_configured(&mut self) -> Result<Vec<HistoryEvent>, ClientError> {
         loop {
             let events = self.next(HOOKS_EVERY)?;
-            if events.iter().any(|event| event.kind == EventKind::Config) || !hooks().is_empty() {
+            if events.iter().any(|event| event.kind == EventKind::Config) || !hooks().programs.is_empty() {
                 return Ok(events);
             }
         }

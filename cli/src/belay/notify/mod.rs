@@ -17,7 +17,7 @@ use crate::shared::daemon::connect;
 use belay_config::model::Notifications;
 use belay_system::replace_text;
 use clap::Args;
-use deliver::{Way, send, ways};
+use deliver::{Way, hooks, send, ways};
 use feed::Feed;
 use message::{Kind, Message};
 use std::convert::Infallible;
@@ -121,6 +121,7 @@ fn configured(socket: &Path, version: u64) -> Result<Notifications, Failure> {
 /// Sends a message, and writes what failed to the journal.
 fn deliver(message: &Message, ways: &[Way], console: &mut Console) {
     console.print_error(&format!("message {}: {}", message.id, message.summary));
+    hooks().warnings().for_each(|text| console.print_error(&text));
     for (way, result) in ways.iter().zip(send(message, ways)) {
         if let Err(problem) = result {
             let (id, way, advice) = (&message.id, way.name(), way.advice());
@@ -132,6 +133,7 @@ fn deliver(message: &Message, ways: &[Way], console: &mut Console) {
 
 fn test(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect(socket)?;
+    hooks().warnings().for_each(|text| console.print_error(&format!("Warning: {text}")));
     let ways = ways(&configured(socket, status.config_version)?);
     if ways.is_empty() {
         let text = "belay: no messages are sent: run belay notify set mail=admin@example.com, or put a program into \

@@ -1,6 +1,7 @@
 //! `belay patch`: shows the plan, asks, and watches. The cluster does the work, so this host may reboot too.
 
 mod plan;
+mod skipped;
 mod this_host;
 
 use crate::shared::client::status_at;
@@ -16,6 +17,7 @@ use belay_proto::patch::{PatchChoice, PatchOptions, PatchState, PatchStatus, Pat
 use belay_proto::{ClusterRequest, Code, NodeMode, Span};
 use clap::{ArgGroup, Args};
 use plan::Plan;
+use skipped::Skipped;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -83,6 +85,8 @@ pub(super) fn run(socket: &Path, options: &Patch, console: &mut Console) -> Resu
     let choices =
         [(options.resume, PatchChoice::Resume), (options.skip, PatchChoice::Skip), (options.abort, PatchChoice::Abort)];
     let step = planned::patch_step(&status);
+    let mut skipped = Skipped::default();
+    skipped.warn(socket, &status, console);
     if let Some((_, choice)) = choices.into_iter().find(|(is_chosen, _)| *is_chosen) {
         let cleans_up = status.patch.as_ref().is_some_and(|run| run.step == PatchStep::After);
         let question = match choice {
@@ -108,7 +112,7 @@ pub(super) fn run(socket: &Path, options: &Patch, console: &mut Console) -> Resu
             return Ok(exit_status);
         }
     }
-    follow(socket, options, console)
+    follow(socket, options, skipped, console)
 }
 
 /// Returns the exit status if no run begins.
@@ -145,7 +149,7 @@ fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Res
 }
 
 /// Prints each step until the run ends or pauses.
-fn follow(socket: &Path, options: &Patch, console: &mut Console) -> Result<u8, Failure> {
+fn follow(socket: &Path, options: &Patch, mut skipped: Skipped, console: &mut Console) -> Result<u8, Failure> {
     let (mut told, mut seen, mut has_hinted) = (None, Instant::now(), !options.abort && !options.skip);
     while seen.elapsed() < DAEMON_RETURNS_WITHIN {
         if let Some(status) = status_at(socket).ok().filter(|status| status.quorate) {
@@ -154,6 +158,9 @@ fn follow(socket: &Path, options: &Patch, console: &mut Console) -> Result<u8, F
                 .as_ref()
                 .ok_or_else(|| Failure::of("there was no run yet; begin one with: belay patch"))?;
             let step = planned::patch_step(&status).unwrap_or_default();
+            if told.as_ref() != Some(&step) {
+                skipped.warn(socket, &status, console);
+            }
             if run.state != PatchState::Running {
                 return result(run, &status, options.abort, console);
             } else if options.no_wait {

@@ -5,13 +5,13 @@
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::member_name;
+use crate::shared::ready::to_attempt;
 use crate::shared::request::granted;
 use belay_proto::ClusterRequest;
 use belay_proto::patch::{PatchOrder, PatchTask};
 use belay_system::file::{Access, replace};
-use belay_system::program::{Program, in_folders};
+use belay_system::program::{Naming, Program, Skip, in_folders};
 use belay_system::secrets::Secrets;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -77,16 +77,22 @@ fn carry_out(
             std::fs::read_dir(folder).map_err(|error| format!("{} cannot be read: {error}", folder.display()))?;
         }
     }
-    let mut programs = in_folders(folders);
+    let listing = in_folders(folders, Naming::PatchSteps);
+    if task == PatchTask::Before {
+        listing.warnings().for_each(|text| console.print_error(&text));
+    }
     if task == PatchTask::Ready {
         // Later, the host would be emptied in vain.
         let is_for_a_step =
             |name: &str| [PatchTask::Before, PatchTask::Update, PatchTask::After].iter().any(|it| is_for(name, *it));
-        let lacks_mode = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o111 == 0);
-        if let Some((_, path)) = programs.iter().find(|(name, path)| is_for_a_step(name) && lacks_mode(path)) {
+        let mut skipped = listing.skipped.iter();
+        if let Some((_, (path, _))) =
+            skipped.find(|(name, (_, skip))| is_for_a_step(name) && *skip == Skip::NotExecutable)
+        {
             return Err(format!("{} is not executable; correct that with chmod +x", path.display()));
         }
     }
+    let mut programs = to_attempt(listing);
     programs.retain(|name, _| is_for(name, task));
     let mut results = programs.iter().map(|(name, path)| {
         belay_system::open_protected(path).map_err(|error| format!("{} is not run: {error}", path.display()))?;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// What each kind of finding is about.
-const SUBJECTS: [(FindingKind, &str); 13] = [
+const SUBJECTS: [(FindingKind, &str); 14] = [
     (FindingKind::Conflict, "conflicts between VMs"),
     (NEED, "needs of VMs"),
     (FindingKind::OtherManager, "other managers of VMs"),
@@ -22,6 +22,7 @@ const SUBJECTS: [(FindingKind, &str); 13] = [
     (FindingKind::Watchdog, "watchdogs"),
     (FindingKind::Updates, "automatic updates"),
     (FindingKind::PowerButton, "power buttons"),
+    (FindingKind::SkippedProgram, "program folders"),
     (FindingKind::NotChecked, "unfinished checks"),
 ];
 /// Stands for all kinds that prevent the start of a VM.

@@ -5,7 +5,7 @@ mod tests;
 
 use super::{Board, spawn};
 use belay_proto::health::{Level, Source};
-use belay_system::program::{Program, in_folders};
+use belay_system::program::{Naming, Program, in_folders};
 use belay_system::secrets::Secrets;
 use std::collections::BTreeMap;
 use std::fs;
@@ -70,13 +70,7 @@ pub(super) fn watch(folders: Vec<PathBuf>, board: Board) {
 
 fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
     let file = |path| File { changed: fs::metadata(&path).map_or((0, 0), |it| (it.ctime(), it.ctime_nsec())), path };
-    executables(folders).into_iter().map(|(name, path)| (printable(&name), file(path))).collect()
-}
-
-pub(super) fn executables(folders: &[PathBuf]) -> BTreeMap<String, PathBuf> {
-    let mut files = in_folders(folders);
-    files.retain(|_, path| !fs::metadata(path).is_ok_and(|it| it.mode() & 0o111 == 0));
-    files
+    in_folders(folders, Naming::Any).programs.into_iter().map(|(name, path)| (printable(&name), file(path))).collect()
 }
 
 fn run(path: &Path, limit: Duration) -> Found {

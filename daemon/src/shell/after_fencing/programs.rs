@@ -4,10 +4,9 @@ use crate::host::FENCED_FAILURES;
 use crate::settings::Settings;
 use belay_engine::work::FencedHost;
 use belay_proto::text::clean;
-use belay_system::program::{Program, in_folders};
+use belay_system::program::{Naming, Program, in_folders};
 use belay_system::secrets::Secrets;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -48,8 +47,9 @@ impl Programs {
 
     /// Blocks until all have ended. Returns whether a failure was recorded.
     pub(super) fn run(&self, host: &FencedHost, serves_nfs: bool) -> bool {
-        let mut paths: Vec<PathBuf> = in_folders(std::slice::from_ref(&self.folder)).into_values().collect();
-        paths.retain(|path| !fs::metadata(path).is_ok_and(|file| file.mode() & 0o111 == 0));
+        let listing = in_folders(std::slice::from_ref(&self.folder), Naming::Any);
+        listing.warnings().for_each(|text| tracing::warn!("{text}"));
+        let mut paths: Vec<PathBuf> = listing.programs.into_values().collect();
         paths.extend(serves_nfs.then(|| self.nfs_expire.clone()));
         let failures = belay_system::side_by_side(&paths, |path| {
             let reason = self.run_one(path, host).err()?;

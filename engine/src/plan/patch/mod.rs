@@ -16,6 +16,7 @@ use crate::state::patch::{PatchChange, PatchRun};
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_waits::MoveWait;
+use belay_proto::check::FindingKind;
 use belay_proto::patch::{PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::several;
 use belay_proto::{NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
@@ -234,7 +235,9 @@ impl<'a> Turn<'a> {
 
     fn check(self) -> Step {
         wait_for(self.unchecked())?;
-        let (finding, checked) = (self.new_finding(|_| true), self.state.checks().begun());
+        // An older Belay did not report skipped programs, so they would seem to come from the update that replaces it.
+        let (finding, checked) =
+            (self.new_finding(|kind| kind != FindingKind::SkippedProgram), self.state.checks().begun());
         if self.run.since + SETTLES_WITHIN <= checked {
             pause_for(finding)
         } else if finding.is_some() && checked + ASK_EVERY <= self.state.time() {
