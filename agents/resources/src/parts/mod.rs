@@ -170,9 +170,15 @@ impl Part {
     }
 
     /// Completes a part with what only the moment before its start shows.
-    pub(crate) fn prepare(&mut self, check_limit: Duration, others: &[Self], runner: &Runner) -> Outcome {
+    pub(crate) fn prepare(
+        &mut self,
+        check_limit: Duration,
+        stop_limit: Duration,
+        others: &[Self],
+        runner: &Runner,
+    ) -> Outcome {
         match self {
-            Self::Script(script) => script.stop_unmanaged(check_limit, runner)?,
+            Self::Script(script) => script.stop_unmanaged(check_limit, stop_limit, runner)?,
             // systemd restarts no unit that a target only wants.
             Self::Unit(unit) if unit.is_target() => {
                 unit.stop(runner, StopContext { others, ..StopContext::default() })?

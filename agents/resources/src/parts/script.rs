@@ -7,7 +7,7 @@ use crate::{Outcome, child, log};
 use belay_proto::text::command;
 use belay_proto::tree::Check;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -25,9 +25,20 @@ pub(crate) struct Script {
     always_runs: bool,
 }
 
-/// The scripts whose `status` has said "stopped" on this host. Their "running" means that a program runs.
-fn truthful() -> MutexGuard<'static, BTreeSet<String>> {
-    static FILES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+/// What the `status` of a script has shown on this host. A later variant replaces an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Trust {
+    Unknown,
+    /// It said "running" for the whole timeout of a stop.
+    AlwaysZero,
+    /// It has ended with 1 or 2. So does a script that only checks something, and has no program to stop.
+    CanFail,
+    /// It has said "stopped", so its "running" means that a program runs.
+    Truthful,
+}
+
+fn trust_by_file() -> MutexGuard<'static, BTreeMap<String, Trust>> {
+    static FILES: Mutex<BTreeMap<String, Trust>> = Mutex::new(BTreeMap::new());
     FILES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -53,39 +64,53 @@ impl Script {
     }
 
     fn status(&self, runner: &Runner) -> Option<i32> {
-        let code = self.run("status", Role::Brief, runner).ok()?.code;
-        if matches!(code, Some(1..=NOT_RUNNING)) {
-            truthful().insert(self.file.clone());
-        }
-        code
+        self.run("status", Role::Brief, runner).ok()?.code
+    }
+
+    fn trust(&self) -> Trust {
+        trust_by_file().get(&self.file).copied().unwrap_or(Trust::Unknown)
+    }
+
+    fn learn(&self, new: Trust) {
+        trust_by_file().entry(self.file.clone()).and_modify(|known| *known = new.max(*known)).or_insert(new);
+    }
+
+    /// Whether "running" from its `status` is known to mean that a program runs.
+    pub(crate) fn is_truthful(&self) -> bool {
+        self.trust() == Trust::Truthful
     }
 
     /// Fails if no check would notice the end of its program.
     pub(crate) fn can_be_checked(&self) -> Outcome {
-        if !self.always_runs {
+        if !self.always_runs || self.is_truthful() {
             return Ok(());
         }
         Err(format!("{} status ends with 0 after a stop, so Belay cannot check it; make it end with 3", self.file))
     }
 
     /// A program that runs already began before the resources that it needs.
-    pub(super) fn stop_unmanaged(&mut self, check_limit: Duration, runner: &Runner) -> Outcome {
+    pub(super) fn stop_unmanaged(&mut self, check_limit: Duration, stop_limit: Duration, runner: &Runner) -> Outcome {
         if self.status(&runner.renewed(check_limit)) != Some(0) {
             return Ok(());
         }
         // A script whose status is always 0 often fails to remove what is not there.
         let has_stopped = self.run("stop", Role::Stop, runner)?.code == Some(0);
-        let is_truthful = truthful().contains(&self.file);
-        let patience = runner.renewed(if is_truthful && has_stopped { runner.left() } else { ENDS_WITHIN });
+        let patience = runner.renewed(match self.trust() {
+            // Only the first start pays for the verdict. A shorter wait would start a second copy beside a daemon that ends slowly.
+            Trust::Unknown => stop_limit,
+            Trust::CanFail | Trust::Truthful if has_stopped => stop_limit.max(runner.left()),
+            _ => ENDS_WITHIN,
+        });
         while self.status(&runner.renewed(check_limit)) == Some(0) {
             if !patience.pause(ASK_EVERY) {
-                if is_truthful {
+                if self.trust() >= Trust::CanFail {
                     return Err(format!(
                         "{} runs without its service, and its stop does not end it; end it by hand",
                         self.file
                     ));
                 }
                 self.always_runs = true;
+                self.learn(Trust::AlwaysZero);
                 self.can_be_checked().unwrap_or_else(log::warn);
                 break;
             }
@@ -114,7 +139,13 @@ impl Script {
         program.environment = ["SYSTEMCTL_SKIP_REDIRECT", "_SYSTEMCTL_SKIP_REDIRECT"]
             .map(|name| (name.to_owned(), "true".to_owned()))
             .into();
-        runner.run(Program { role, ..program })
+        let ended = runner.run(Program { role, ..program })?;
+        match (action, ended.code) {
+            ("status", Some(NOT_RUNNING)) => self.learn(Trust::Truthful),
+            ("status", Some(1 | 2)) => self.learn(Trust::CanFail),
+            _ => {}
+        }
+        Ok(ended)
     }
 }
 
@@ -134,7 +165,7 @@ impl Actions for Script {
     fn is_gone(&self, runner: &Runner, context: StopContext) -> Outcome {
         let status = self.run("status", Role::Brief, runner)?;
         match status.code {
-            Some(0) if self.always_runs => context.believe_stop(),
+            Some(0) if self.always_runs && !self.is_truthful() => context.believe_stop(),
             Some(0) => Err(format!("{} status says that it still runs; stop it by hand", self.file)),
             Some(1..=3) => Ok(()),
             // A script that cannot run at all has started nothing.

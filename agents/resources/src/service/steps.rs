@@ -62,7 +62,7 @@ impl Service {
         let runs = shared.is_some() && part.check(runner, check).is_ok();
         if !runs {
             part.may_start(runner)?;
-            part.prepare(limit(check.timeout), &self.parts_of_others(), runner)?;
+            part.prepare(limit(check.timeout), limit(resource.stop_timeout), &self.parts_of_others(), runner)?;
         }
         self.hold(&resource.id, Held { part: part.clone(), started: runs })?;
         let runner = &runner.renewed(runner.limit);

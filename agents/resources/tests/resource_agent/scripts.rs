@@ -1,7 +1,7 @@
 //! Init scripts as people write them, and as other programs call them.
 
 use crate::host::{Host, assert_fails};
-use crate::trees::{actions, script, tree};
+use crate::trees::{actions, impatient, script, tree};
 use belay_proto::resources::{Answer, Order, Presence};
 use belay_proto::time::Span;
 use belay_proto::tree::Resource;
@@ -10,7 +10,7 @@ use belay_proto::tree::Resource;
 fn a_status_that_is_always_0_is_found_before_the_start_and_fails_no_stop() {
     let host = Host::new();
     host.must("echo exit 0 >/run/t/a.status");
-    let tree = tree([script(&host, "a")]);
+    let tree = tree([impatient(script(&host, "a"))]);
     let mut client = host.watch(&tree);
     let checked = client.call(Order::Check { tree: tree.clone() });
     assert!(matches!(&checked, Answer::Checked(found) if found[0].text.contains("make it end with 3")), "{checked:?}");
@@ -99,4 +99,28 @@ fn an_idle_host_runs_no_script_that_a_user_can_change() {
     host.must("chown nobody $D/a; echo touch asked >/run/t/a.status");
     assert_eq!(host.watch(&tree).call(Order::Check { tree }), Answer::Checked(Vec::new()));
     assert!(!host.is("test -e /run/t/asked"));
+}
+
+#[test]
+fn a_daemon_that_runs_since_the_boot_gets_the_whole_timeout_of_its_stop() {
+    let host = Host::new();
+    let tree = tree([script(&host, "a")]);
+    host.must(
+        "cd /run/t; touch a; echo exit 0 >a.stop; echo '[ ! -e a ] || touch twice' >a.start
+        echo 'echo >>asked; [ $(wc -l <asked) -lt 16 ] || rm -f a a.status' >a.status",
+    );
+    let mut client = host.started(&tree);
+    assert!(!host.is("test -e /run/t/twice"));
+    assert_fails(client.stop("web"), "still runs");
+}
+
+#[test]
+fn a_status_is_believed_again_when_it_has_said_stopped() {
+    let host = Host::new();
+    host.must("cd /run/t; touch a; echo exit 0 >a.stop");
+    let mut client = host.started(&tree([impatient(script(&host, "a"))]));
+    host.must("rm /run/t/a");
+    client.call(Order::Look { name: "web".into() });
+    host.must("touch /run/t/a");
+    assert_fails(client.stop("web"), "still runs");
 }
