@@ -555,6 +555,9 @@ pub enum Seen {
     UnmanagedProgram {
         /// Which one.
         found: Option<String>,
+        /// It certainly runs, so the service must not start on another host.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        holds_starts: bool,
     },
     /// The host has a link for each address of the service again. The epoch does not matter.
     LinkIsBack,

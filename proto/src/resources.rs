@@ -147,6 +147,9 @@ pub struct Condition {
     /// Set if a unit or script of the watched service runs, and the agent did not start it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmanaged_program: Option<String>,
+    /// Whether that is certain: it is a unit, or a script whose `status` has also said "stopped" on this host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub program_is_certain: bool,
     /// Whether an address of the watched service has no interface with a link.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_link: bool,

@@ -29,7 +29,7 @@ pub(crate) fn findings(agent: &Agent, tree: &Tree) -> Vec<Finding> {
         }
     }
     found.extend(of_nfs_server(tree, &Runner::new(folder, "check", WITHIN)));
-    found.extend(unmanaged_programs::find(agent, tree).map(|text| Finding::new(FindingKind::OtherManager, text)));
+    found.extend(unmanaged_programs::find(agent, tree).map(|it| Finding::new(FindingKind::OtherManager, it.text)));
     found.sort();
     found.dedup();
     found

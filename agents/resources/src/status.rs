@@ -5,6 +5,7 @@ use crate::lock;
 use crate::parts::Part;
 use crate::server::Client;
 use crate::service::record::{Record, Stage};
+use crate::unmanaged_programs::UnmanagedProgram;
 use belay_proto::resources::{Condition, Failure, Message, Presence, Running};
 use belay_proto::tree::{Claim, Tree};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +31,7 @@ struct Entry {
     /// Why the monitors cannot launch their checks, by resource.
     unchecked: BTreeMap<String, String>,
     unmanaged: Option<String>,
-    unmanaged_program: Option<String>,
+    unmanaged_program: Option<UnmanagedProgram>,
     lacks_link: bool,
     /// The scan that `unmanaged` comes from.
     scanned: u64,
@@ -83,7 +84,7 @@ impl StatusTable {
         lock(&self.0).services.get(name).filter(|entry| entry.record.is_none())?.watched.clone()
     }
 
-    pub(crate) fn set_unmanaged_program(&self, name: &str, found: Option<String>) {
+    pub(crate) fn set_unmanaged_program(&self, name: &str, found: Option<UnmanagedProgram>) {
         lock(&self.0).change(name, |entry| entry.unmanaged_program = found);
     }
 
@@ -170,8 +171,11 @@ impl Contents {
         if entry.record.is_some() || entry.watched.is_none() {
             entry.unmanaged_program = None;
         }
-        let (unmanaged_program, lacks_link) = (entry.unmanaged_program.clone(), entry.lacks_link);
-        let condition = Condition { presence: entry.presence(), unmanaged, unmanaged_program, lacks_link };
+        let (unmanaged_program, lacks_link) =
+            (entry.unmanaged_program.as_ref().map(|it| it.text.clone()), entry.lacks_link);
+        let program_is_certain = entry.unmanaged_program.as_ref().is_some_and(|it| it.is_certain);
+        let condition =
+            Condition { presence: entry.presence(), unmanaged, unmanaged_program, program_is_certain, lacks_link };
         if condition != entry.sent {
             let message = Message::Condition { name: name.to_owned(), condition: condition.clone() };
             self.clients.retain(|_, client| client.send(message.clone()));

@@ -19,6 +19,13 @@ const AFTER_A_CHANGE: Duration = Duration::from_secs(3);
 /// The time for one resource.
 const WITHIN: Duration = Duration::from_secs(10);
 
+/// A program that runs without its service.
+pub(crate) struct UnmanagedProgram {
+    pub(crate) text: String,
+    /// False for a script whose `status` may be always 0.
+    pub(crate) is_certain: bool,
+}
+
 /// Starts the thread that searches regularly, and after a service has left this host.
 pub(crate) fn follow(agent: &Arc<Agent>) {
     let agent = agent.clone();
@@ -39,10 +46,10 @@ pub(crate) fn follow(agent: &Arc<Agent>) {
     });
 }
 
-/// Names a program of the tree that runs, and that the agent has started for no service.
-pub(crate) fn find(agent: &Agent, tree: &Tree) -> Option<String> {
+/// Names a program of the tree that runs, and that the agent has started for no service. One that certainly runs comes first.
+pub(crate) fn find(agent: &Agent, tree: &Tree) -> Option<UnmanagedProgram> {
     let is_unmanaged = |part: &Part| agent.status.parts_with_identity(&part.identity()).is_empty();
-    tree.resources.iter().find_map(|resource| {
+    let found = tree.resources.iter().filter_map(|resource| {
         let can_be_asked = match &resource.kind {
             // Without the mount, that path could be any file.
             ResourceKind::Script { file } => !resource.checks.is_empty() && !is_on_mount_of(&tree.resources, file),
@@ -54,8 +61,10 @@ pub(crate) fn find(agent: &Agent, tree: &Tree) -> Option<String> {
         }
         Part::all_of("", resource, &runner).ok()?.into_iter().filter(is_unmanaged).find_map(|part| {
             let text = part.runs_unmanaged(&runner)?;
+            let is_certain = !matches!(&part, Part::Script(script) if !script.is_truthful());
             // A service may have started meanwhile.
-            is_unmanaged(&part).then_some(text)
+            is_unmanaged(&part).then_some(UnmanagedProgram { text, is_certain })
         })
-    })
+    });
+    found.min_by_key(|it| !it.is_certain)
 }

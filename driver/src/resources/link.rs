@@ -8,8 +8,13 @@ use std::time::Duration;
 /// After this long without the agent, the driver goes by its records. No order that was sent before can still begin.
 const BLIND_AFTER: Duration = Duration::from_secs(10);
 
-static NOTHING: Condition =
-    Condition { presence: Presence::Absent, unmanaged: None, unmanaged_program: None, lacks_link: false };
+static NOTHING: Condition = Condition {
+    presence: Presence::Absent,
+    unmanaged: None,
+    unmanaged_program: None,
+    program_is_certain: false,
+    lacks_link: false,
+};
 
 #[derive(Debug, Default)]
 pub(super) enum Link {

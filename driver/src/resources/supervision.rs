@@ -56,8 +56,15 @@ impl Service {
     pub(super) fn review_host(&mut self, facts: Facts<'_>, out: &mut Output) {
         let Sight::Clear(condition) = facts.sight else { return };
         let found = condition.unmanaged_program.clone().map(shorten);
-        let is_shown = found == facts.state.unmanaged_program;
-        self.keep_current(Topic::UnmanagedProgram, facts, Seen::UnmanagedProgram { found }, is_shown, out);
+        let holds_starts = found.is_some() && condition.program_is_certain && facts.state.program_counts;
+        let is_shown = found == facts.state.unmanaged_program && holds_starts == facts.state.program_holds_starts;
+        self.keep_current(
+            Topic::UnmanagedProgram,
+            facts,
+            Seen::UnmanagedProgram { found, holds_starts },
+            is_shown,
+            out,
+        );
         self.lacked_link |= condition.lacks_link;
         // The cluster must first hear of a start that fails for the link.
         let is_back = !condition.lacks_link && self.call.is_none() && std::mem::take(&mut self.lacked_link);

@@ -19,7 +19,12 @@ impl<'a> Overview<'a> {
         record.remove_from(&mut input, name, Some(policy));
         let everywhere = self.keeps_tree_from_all_hosts(name, record);
         let words = |host: Weighed| {
-            host.obstacle.map(|what| self.in_words(name, host.node, what)).or(everywhere.clone()).unwrap_or_default()
+            let program = || Some(self.program_in_the_way(record, Some(host.node))?.words(self.context));
+            host.obstacle
+                .map(|what| self.in_words(name, host.node, what))
+                .or(everywhere.clone())
+                .or_else(program)
+                .unwrap_or_default()
         };
         let weighed = self.weigh(name, record, policy, &input).into_iter();
         let lacks = |host: &Weighed| {

@@ -153,7 +153,10 @@ impl<'a> Overview<'a> {
         let free = |node: NodeId| weighed.iter().any(|host| host.node == node && host.obstacle.is_none());
         let tried = weighed.iter().any(|host| host.obstacle == Some(Obstacle::Tried));
         let place = match record.search.prefer.filter(|prefer| free(*prefer)).or_else(|| best(&weighed)) {
-            Some(node) => Place::On(node),
+            Some(node) => match self.program_in_the_way(record, Some(node)) {
+                Some(wait) => return (Place::Wait(wait), Vec::new()),
+                None => Place::On(node),
+            },
             None if tried => Place::Exhausted,
             None => Place::Wait(self.no_place_to_start(&record.wanted(name, policy), &weighed, input)),
         };

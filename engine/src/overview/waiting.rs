@@ -91,12 +91,23 @@ impl Overview<'_> {
         Some(CannotStart::new(code, Hindrance::Unchecked(*absent.or(tree.unchecked.first())?)))
     }
 
+    /// A host that runs a program of a service outside of it. The host `on` which the service is to start does not count, because
+    /// its agent restarts that program.
+    pub(crate) fn program_in_the_way(self, record: &ServiceRecord, on: Option<NodeId>) -> Option<CannotStart> {
+        let counts = |host: &&NodeId| Some(**host) != on && self.context.host(**host).is_some();
+        let host = record.tree.held_by_programs.iter().find(counts)?;
+        let found = record.tree.unmanaged_programs.get(host)?;
+        Some(CannotStart::new(Code::Depend, Hindrance::Unmanaged(*host)).with(found.clone()))
+    }
+
     /// Why a running service that cannot migrate would not start again after a stop.
     pub(crate) fn keeps_from_relocation(self, name: &ServiceName, record: &ServiceRecord) -> Option<CannotStart> {
         if self.context.locked {
             return Some(CannotStart::new(Code::Depend, Hindrance::Locked));
         }
-        self.must_wait(name, record).or_else(|| self.dependency_missing(self.context.policy(name)?))
+        self.must_wait(name, record)
+            .or_else(|| self.program_in_the_way(record, None))
+            .or_else(|| self.dependency_missing(self.context.policy(name)?))
     }
 
     /// Why one of the hosts that were asked for the service may not answer for a long time.
@@ -154,6 +165,7 @@ impl Overview<'_> {
             && (record.extra_copies.is_empty() || mutant::is(Mutant::InPlaceBesideCopies))
             && record.suspects.iter().all(|id| *id == owner)
             && record.tree.is_clear()
+            && self.program_in_the_way(record, Some(owner)).is_none()
             && self.runs_renamed(record).is_none()
             && self.was_there_before_any_split(record)
     }

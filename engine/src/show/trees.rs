@@ -28,8 +28,10 @@ pub(super) fn alarms(Overview { context, services, membership }: Overview<'_>) -
             let counts =
                 |host| membership.is_present(host) && context.policy(name).is_some_and(|it| context.allows(it, host));
             for (host, found) in record.tree.unmanaged_programs.iter().filter(|(host, _)| counts(**host)) {
+                let held =
+                    if record.tree.held_by_programs.contains(host) { ", so no other host may start it" } else { "" };
                 let host = context.node_name(*host);
-                let text = format!("{host} runs a program of {name} without that service: {found}");
+                let text = format!("{host} runs a program of {name} without that service{held}: {found}");
                 alarms.push(AlarmKind::ProgramUnmanaged.alarm(text).on([host]).of([name]));
             }
         }

@@ -198,7 +198,7 @@ fn assigned(
         uuid: record.uuid.clone(),
         definition: vms::assigned_definition(state, me, name, record, service),
         local_state: vms::assigned_local_state(state.local_state(), state.overview(), me, name, record, service),
-        tree: AssignedTree::of(me, name, record),
+        tree: AssignedTree::of(state.overview().context, me, name, record),
     }
 }
 

@@ -1,6 +1,7 @@
 //! What a host must know of the services that are trees of resources.
 
 use crate::state::State;
+use crate::state::context::Context;
 use crate::state::services::record::ServiceRecord;
 use belay_config::Validated;
 use belay_proto::{Index, NodeId, Rule, ServiceName};
@@ -43,6 +44,10 @@ pub struct AssignedTree {
     pub failed_here: bool,
     /// Which of its programs runs on this host outside of the service.
     pub unmanaged_program: Option<String>,
+    /// Whether such a program may hold starts back. A host outside of the failover domain may use it for something else.
+    pub program_counts: bool,
+    /// Whether it does.
+    pub program_holds_starts: bool,
     /// Whether its start is a test.
     pub is_tested: bool,
 }
@@ -60,7 +65,7 @@ impl Trees {
 }
 
 impl AssignedTree {
-    pub(super) fn of(me: NodeId, name: &ServiceName, record: &ServiceRecord) -> Option<Self> {
+    pub(super) fn of(context: &Context, me: NodeId, name: &ServiceName, record: &ServiceRecord) -> Option<Self> {
         let tree = &record.tree;
         name.is_tree().then(|| Self {
             stopped: tree.stopped.clone(),
@@ -69,6 +74,9 @@ impl AssignedTree {
             is_clear: tree.is_clear(),
             failed_here: record.phase.is_stuck_on(me),
             unmanaged_program: tree.unmanaged_programs.get(&me).cloned(),
+            program_counts: context.has(Rule::RunningProgramsHoldStarts)
+                && context.policy(name).is_some_and(|policy| context.allows(policy, me)),
+            program_holds_starts: tree.held_by_programs.contains(&me),
             is_tested: tree.is_tested,
         })
     }

@@ -42,7 +42,7 @@ crate::since! {
         LOCAL_STATE: Panicked { restarted };
         SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
             Unmanaged { version, found };
-        V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found }, LinkIsBack;
+        V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found; V0_4: holds_starts }, LinkIsBack;
         V0_4: DiskLock(news), ProgramPasses;
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }

@@ -28,6 +28,7 @@ fn a_program_that_runs_without_its_service_is_reported_and_restarted_with_it() {
     host.must("touch /run/t/a");
     let mut client = host.watch(&tree);
     client.until(|it| it.unmanaged_program.as_ref().is_some_and(|text| text.ends_with("/a stop")));
+    assert!(!client.condition().program_is_certain, "its status may be always 0");
     assert_eq!((client.start("web", &tree), actions(&host)), (Answer::Done, "stop a, start a".to_owned()));
     assert_eq!(client.condition().unmanaged_program, None);
     // Its status has told the truth, so it still counts.
@@ -123,4 +124,13 @@ fn a_status_is_believed_again_when_it_has_said_stopped() {
     client.call(Order::Look { name: "web".into() });
     host.must("touch /run/t/a");
     assert_fails(client.stop("web"), "still runs");
+}
+
+#[test]
+fn a_program_certainly_runs_if_its_status_has_said_stopped_before() {
+    let host = Host::new();
+    let mut client = host.started(&tree([script(&host, "a")]));
+    assert_eq!(client.stop("web"), Answer::Done);
+    host.must("touch /run/t/a");
+    client.until(|it| it.program_is_certain);
 }

@@ -12,7 +12,10 @@ use belay_proto::entry::{FenceOutcome, View};
 impl ServiceRecord {
     /// Whether a proof about this host changes anything for the service.
     pub(super) fn is_released_with(&self, node: NodeId) -> bool {
-        self.may_have_copy_on(node) || self.unanswered.contains(&node) || self.tree.doubts(node)
+        self.may_have_copy_on(node)
+            || self.unanswered.contains(&node)
+            || self.tree.doubts(node)
+            || self.tree.held_by_programs.contains(&node)
     }
 
     /// Whether the service runs on this host, or has left something there.

@@ -223,7 +223,9 @@ fn concerns(context: &Context, name: &ServiceName, policy: Option<&Policy>, reco
     let (phase, moves) = (&record.phase, &record.moves);
     let (needs_host, migrates) = (record.needs_host(), matches!(phase, Phase::Migrating { .. }));
     let has_copies = !record.extra_copies.is_empty();
-    let is_asked = !record.unanswered.is_empty() || !record.tree.is_clear();
+    let is_asked = !record.unanswered.is_empty()
+        || !record.tree.is_clear()
+        || needs_host && !record.tree.held_by_programs.is_empty();
     let is_doubted = has_copies || is_asked || !record.suspects.is_empty() && is_busy(record);
     let forbidden = |home| !policy.is_some_and(|policy| context.allows(policy, home));
     let plain = [

@@ -305,6 +305,7 @@ impl ServiceRecord {
                     || self.suspects.contains(&host)
                     || self.extra_copies.contains_key(&host)
                     || self.tree.doubts(host)
+                    || self.needs_host() && self.tree.held_by_programs.contains(&host)
             }
         };
         may_have_it && !self.frozen

@@ -210,7 +210,9 @@ impl ManagedService<'_> {
                 self.extra_copy_gone(from);
             }
             Seen::Unmanaged { version, found } if stops_in_part => self.note_unmanaged(from, *version, found.as_ref()),
-            Seen::UnmanagedProgram { found } if stops_in_part => self.note_unmanaged_program(from, found.as_ref()),
+            Seen::UnmanagedProgram { found, holds_starts } if stops_in_part => {
+                self.note_unmanaged_program(from, found.as_ref(), *holds_starts)
+            }
             Seen::LinkIsBack if stops_in_part => self.link_is_back(from),
             Seen::DiskLock(news) => self.note_lock(from, news),
             _ if self.record.epoch != epoch => {}

@@ -40,10 +40,12 @@ pub struct TreeRecord {
     pub cost_a_host: Option<Timestamp>,
     /// An older Belay ignored it, and no administrator has enabled it since. Its dependants run without it, as they did.
     pub ignored: bool,
-    /// The hosts on which a unit or script of it runs without the service, and which one. That holds no start back: a script
-    /// may only claim to run.
+    /// The hosts on which a unit or script of it runs without the service, and which one. A script may only claim to run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unmanaged_programs: BTreeMap<NodeId, String>,
+    /// Those of them on which the program certainly runs. On NFS or GFS2, a start on another host would add a second writer.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held_by_programs: BTreeSet<NodeId>,
     /// The hosts that had remains of it when it was enabled. None of them is fenced for it until it has started.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<NodeId>,
@@ -72,6 +74,7 @@ impl TreeRecord {
         self.unchecked.remove(&host);
         self.unmanaged.remove(&host);
         self.unmanaged_programs.remove(&host);
+        self.held_by_programs.remove(&host);
     }
 }
 
@@ -98,9 +101,12 @@ impl Services {
         self.change(name, |record| record.tree.unchecked.insert(host));
     }
 
-    /// It need not say that any more.
+    /// It need not say that any more, and cannot report the end of a program either.
     pub(in crate::state) fn stop_asking_for_claims(&mut self, name: &ServiceName, host: NodeId) {
-        self.change(name, |record| record.tree.unchecked.remove(&host));
+        self.change(name, |record| {
+            record.tree.unchecked.remove(&host);
+            record.tree.held_by_programs.remove(&host);
+        });
     }
 
     /// An absent host may still have them, for this reason.
@@ -214,10 +220,13 @@ impl ManagedService<'_> {
     }
 
     /// A host has looked for the units and scripts of the service.
-    pub(super) fn note_unmanaged_program(&mut self, host: NodeId, found: Option<&String>) {
+    pub(super) fn note_unmanaged_program(&mut self, host: NodeId, found: Option<&String>, holds_starts: bool) {
         let programs = &mut self.record.tree.unmanaged_programs;
         programs.remove(&host);
         programs.extend(found.map(|found| (host, found.clone())));
+        let held = &mut self.record.tree.held_by_programs;
+        held.remove(&host);
+        held.extend((holds_starts && found.is_some()).then_some(host));
     }
 
     /// A host on which the start has failed need not wait for the next round.
@@ -247,5 +256,6 @@ belay_proto::since! {
     struct TreeRecord {
         SERVICES: stopped, unmanaged, unchecked, convalesces, recovers, dependants_first, stays_failed, cost_a_host, ignored;
         V0_3: unmanaged_programs, spared, is_tested;
+        V0_4: held_by_programs;
     }
 }

@@ -80,7 +80,12 @@ impl EntryGenerator<'_, '_> {
             2 => Seen::ResourcesTouched { what: self.text(), failed: self.dice.once_in(2) },
             3 | 4 => Seen::ResourcesStopped { ids: (0..self.dice.below(3)).map(|_| self.text()).collect() },
             5 => Seen::Unmanaged { version, found: self.dice.once_in(2).then(|| self.text()) },
-            6 => Seen::UnmanagedProgram { found: self.dice.once_in(2).then(|| self.text()) },
+            6 => {
+                let found = self.dice.once_in(2).then(|| self.text());
+                let holds_starts =
+                    found.is_some() && state.protocol().has(belay_proto::Rule::RunningProgramsHoldStarts);
+                Seen::UnmanagedProgram { found, holds_starts }
+            }
             7 => Seen::LinkIsBack,
             _ => Seen::Gone { why: GoneReason::Died },
         };

@@ -58,13 +58,16 @@ pub(crate) fn programs_outside_of_their_unit(stage: &Stage) -> Result<()> {
 pub(crate) fn second_copy(stage: &Stage) -> Result<()> {
     let host = stage.owner()?;
     let other = stage.next(host);
-    must(other, "systemctl add-wants --runtime multi-user.target idle@twice && systemctl start idle@twice")?;
+    must(other, "systemctl add-wants --runtime multi-user.target idle@twice")?;
     with_service(stage, r#"<systemd name="idle@twice"/>"#, || {
         must(host, &format!("clusvcadm -e side -m {}", host.name))?;
+        must(other, "systemctl start idle@twice")?;
         let text = raises(host, "program-unmanaged")?;
         ensure!(text.contains(&other.name) && text.contains("systemctl stop idle@twice.service"), "{text}");
         let found = must(host, "belay service check side --json")?;
         ensure!(found.contains("multi-user.target starts idle@twice.service at boot"), "{found}");
+        ensure!(text.contains("no other host may start it"), "{text}");
+        must(host, "! clusvcadm -R side")?;
         must(host, &format!("clusvcadm -r side -m {}", other.name))?;
         clears(host, "program-unmanaged")
     })

@@ -56,7 +56,9 @@ pub(super) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Option<Res
     }
     let Some(verb) = ["break", "add", "remove"].into_iter().find(|verb| words.take(verb)) else { return Ok(None) };
     let word = words.need("a resource", HELP)?;
-    let Some(id) = names.vm_named(word).filter(|id| is_resource(id) && (verb != "add" || claim_of(id).is_some()))
+    let Some(id) = names
+        .vm_named(word)
+        .filter(|id| is_resource(id) && (verb != "add" || claim_of(id).is_some() || id.starts_with("script:")))
     else {
         return line_error(format!("'{word}' is no resource to {verb}"), HELP);
     };

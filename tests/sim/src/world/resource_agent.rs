@@ -164,7 +164,12 @@ impl Sim {
         let names: BTreeSet<&String> =
             process.watched.keys().chain(records.keys()).chain(process.sent.keys()).collect();
         let changed = names.into_iter().filter_map(|name| {
+            let mut watched = process.watched.get(name).into_iter().flat_map(|tree| &tree.resources);
+            let runs_by_hand = watched.find(|it| it.kind.claim().is_none() && resources.by_hand.contains_key(&it.id));
+            let program = if records.contains_key(name) { None } else { runs_by_hand };
             let condition = Condition {
+                unmanaged_program: program.map(|it| format!("{} runs", it.id)),
+                program_is_certain: program.is_some(),
                 presence: resources.presence(name),
                 unmanaged: process.unmanaged.get(name).cloned(),
                 ..Condition::default()

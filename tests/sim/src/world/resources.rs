@@ -26,7 +26,7 @@ pub(crate) struct Started {
 pub(crate) struct Resources {
     /// By the service's name without `service:`, and the resource's id.
     pub(crate) started: BTreeMap<(String, String), Started>,
-    /// The ids of the addresses and mounts that Belay did not make, and since when they are here.
+    /// The ids of the addresses, mounts and programs that Belay did not make, and since when they are here.
     pub(crate) by_hand: BTreeMap<String, u64>,
     /// An administrator wrongly confirmed that the host is off. S1 does not hold for this boot.
     pub(crate) is_exempt: bool,
@@ -77,6 +77,10 @@ impl Sim {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         let is_cut_off = h.is_cut_off && matches!(claim, Some(Claim::Device(_)));
         let started = Started { claim: claim.clone(), is_cut_off, ..Started::default() };
+        if claim.is_none() {
+            // The agent restarts a program that was started by hand.
+            h.resources.by_hand.remove(&id);
+        }
         h.resources.started.insert((service.to_owned(), id), started);
         if let Some(claim) = claim {
             self.check_claim(&claim);

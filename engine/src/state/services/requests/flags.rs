@@ -59,7 +59,11 @@ impl ManagedService<'_> {
             Phase::Started { owner } if !self.membership.is_online(owner) => {
                 (Code::Again, format!("{} is not online", self.place(owner)))
             }
-            Phase::Started { .. } => match self.overview().in_the_way(self.record) {
+            Phase::Started { owner } => match self
+                .overview()
+                .in_the_way(self.record)
+                .or_else(|| self.overview().program_in_the_way(self.record, Some(owner)))
+            {
                 Some(wait) => wait.refusal(self.context),
                 None => {
                     // The owner's driver does each kind of work once in an epoch.

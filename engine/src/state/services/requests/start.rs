@@ -115,7 +115,8 @@ impl ManagedService<'_> {
                     let reason = self.overview().in_words(self.name, owner, Obstacle::Unit);
                     return Err((Code::Depend, format!("{reason}; start that unit, or relocate it")));
                 }
-                if let Some(wait) = self.overview().in_the_way(self.record).filter(|wait| wait.code != Code::Again) {
+                let claim = self.overview().in_the_way(self.record).filter(|wait| wait.code != Code::Again);
+                if let Some(wait) = claim.or_else(|| self.overview().program_in_the_way(self.record, Some(owner))) {
                     return Err(wait.refusal(self.context));
                 }
                 self.record.guest.end_series();
