@@ -178,6 +178,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     let mut elements = vms.clone();
     let defaults = services::read(&rm, protocol, &failover_domains, (&mut services, &mut elements), findings);
     depend::read(&mut services, &elements, defaults, findings);
+    services::nested_mounts::check(&services, &failover_domains, &elements, findings);
     let (placement, places) = placement::read(&rm, &vms, findings);
     let (whole, hosts) = (members.complete(), members.nodes.len());
     #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]

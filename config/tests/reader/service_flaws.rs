@@ -247,3 +247,21 @@ proptest! {
         prop_assert_eq!((old.cluster, old.protocol), (plain.cluster, plain.protocol));
     }
 }
+
+#[test]
+fn a_mount_inside_that_of_another_service_is_a_mistake_if_the_two_can_meet() {
+    let outer = "<service name='a'><fs name='a' device='/dev/a' mountpoint='/srv/a'/></service>";
+    for (attributes, point, is_mistake) in [
+        ("", "/srv/a/b", Some(true)),
+        ("depend='service:a'", "/srv/a/b/c", Some(false)),
+        ("exclusive='1'", "/srv/a/b", None),
+        ("", "/srv/ab", None),
+    ] {
+        let inner =
+            format!("<service name='s' {attributes}><fs name='b' device='/dev/b' mountpoint='{point}'/></service>");
+        for text in [with_rm(&format!("{outer}{inner}")), with_rm(&format!("{inner}{outer}"))] {
+            let found = read("f", &text).diagnostics.into_iter().find(|it| it.message.contains("inside /srv/a of"));
+            assert_eq!((found.map(|it| it.mistake), tree_of(&model(&text), "s").flaw), (is_mistake, None), "{text}");
+        }
+    }
+}

@@ -9,6 +9,7 @@
 mod address;
 mod catalog;
 mod conflicts;
+pub(super) mod nested_mounts;
 mod nfs;
 mod order;
 mod parameters;
