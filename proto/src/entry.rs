@@ -145,6 +145,11 @@ pub enum What {
     Health(Arc<HealthReport>),
     /// The proposer has other IP addresses than the cluster knows. The virtual IPs of services are left out.
     Addresses(Addresses),
+    /// The proposer's resource agent has been away for some seconds, or is back.
+    ResourceAgent {
+        /// Whether it is away.
+        is_dead: bool,
+    },
     /// VMs that run on the proposer have other networks than the cluster knows.
     Networks(NetworksByDomain),
     /// The proposer has put a tap device back into its bridge.

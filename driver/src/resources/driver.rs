@@ -32,6 +32,8 @@ pub struct ResourceDriver {
     services: BTreeMap<ServiceName, Service>,
     /// The question for an inventory that was answered last.
     answered: Option<u64>,
+    /// The last report of whether the agent is dead, until the state shows it.
+    told_dead: Option<bool>,
     out: Output,
 }
 
@@ -40,7 +42,19 @@ impl ResourceDriver {
     #[must_use]
     pub fn new(boot: BootId) -> Self {
         let (assignments, tasks, watched, link, behind, services, out) = Default::default();
-        Self { boot, assignments, tasks, watched, link, behind, learns: false, services, answered: None, out }
+        Self {
+            boot,
+            assignments,
+            tasks,
+            watched,
+            link,
+            behind,
+            learns: false,
+            services,
+            answered: None,
+            told_dead: None,
+            out,
+        }
     }
 
     /// Handles an event. Returns the actions in order.
@@ -70,6 +84,7 @@ impl ResourceDriver {
             ResourceEvent::Woken => {}
         }
         self.catch_up();
+        self.review_agent(now);
         self.review(now);
         self.inventory();
         std::mem::take(&mut self.out.actions)
@@ -93,7 +108,7 @@ impl ResourceDriver {
         self.tasks = tasks;
         if self.assignments.inventory_wanted != before.inventory_wanted {
             // Reports without quorum were dropped.
-            self.answered = None;
+            (self.answered, self.told_dead) = (None, None);
             self.services.values_mut().for_each(|service| service.told.clear());
         }
         if self.assignments.trees == before.trees {
@@ -170,6 +185,17 @@ impl ResourceDriver {
                     self.out.observe(assigned, seen);
                 }
             }
+        }
+    }
+
+    /// This comes before the inventory, which would otherwise make the host look ready for a moment.
+    fn review_agent(&mut self, now: Moment) {
+        let shown = self.assignments.trees.as_ref().and_then(|trees| trees.agent_is_dead);
+        let Some((shown, is_dead)) = shown.zip(self.link.is_dead(now)) else { return };
+        if is_dead == shown && self.told_dead.is_none_or(|told| told == is_dead) {
+            self.told_dead = None;
+        } else if self.told_dead.replace(is_dead) != Some(is_dead) {
+            self.out.report(What::ResourceAgent { is_dead });
         }
     }
 

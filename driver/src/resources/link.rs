@@ -55,6 +55,15 @@ impl Link {
         *self = Self::Down { since, reason, records };
     }
 
+    /// Whether the agent is dead. `None` while it may only be restarting.
+    pub(super) fn is_dead(&self, now: Moment) -> Option<bool> {
+        match self {
+            Self::Up { watch: None, .. } => Some(false),
+            Self::Down { since, .. } if now.since(*since) >= BLIND_AFTER => Some(true),
+            _ => None,
+        }
+    }
+
     /// `None` while nothing can be said.
     pub(super) fn sight(&self, name: &str) -> Option<Sight<'_>> {
         match self {

@@ -38,7 +38,7 @@ impl Host {
     /// A host whose agent has not answered. The service is stopped.
     fn without_agent() -> Self {
         let config = Arc::new(belay_config::read("cluster.conf", CONF).cluster.unwrap());
-        let trees = Some(Trees { config, settled: true, idle_hosts_report: true });
+        let trees = Some(Trees { config, settled: true, idle_hosts_report: true, agent_is_dead: None });
         let assignments = Assignments { trees, inventory_wanted: Some(1), ..Assignments::default() };
         let mut host =
             Self { driver: ResourceDriver::new("b".parse().unwrap()), now: Moment(0), assignments, last_call: 0 };

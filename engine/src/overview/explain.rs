@@ -95,7 +95,7 @@ impl<'a> Overview<'a> {
         let Some(input) = self.placement_input() else { return no_member() };
         let weighed = self.weigh(name, record, policy, &input);
         let about_room = weighed.iter().any(|host| host.obstacle.is_some_and(Obstacle::is_about_room));
-        if about_room || !kept_by(&weighed, Obstacle::Unit).is_empty() {
+        if about_room || weighed.iter().any(|host| matches!(host.obstacle, Some(Obstacle::Unit | Obstacle::NoAgent))) {
             self.no_place(name, policy, &weighed).words(self.context)
         } else {
             no_member()
@@ -111,6 +111,7 @@ impl<'a> Overview<'a> {
                 Some(evacuation) => format!("{here} {}, and is being emptied", evacuation.words()),
                 None => format!("the hypervisor of {here} has not answered yet"),
             },
+            Obstacle::NoAgent => format!("the resource agent of {here} does not answer"),
             Obstacle::CutOff => format!("{here} is cut off from its storage"),
             Obstacle::Mode(NodeMode::Standby) => format!("{here} is in standby"),
             Obstacle::Mode(_) => format!("{here} is in maintenance"),
@@ -202,6 +203,15 @@ impl<'a> Overview<'a> {
         let cut_off = kept_by(weighed, Obstacle::CutOff);
         if about_room.is_empty() && !cut_off.is_empty() {
             return CannotStart::new(Code::Domain, Hindrance::Storage).with(self.context.node_names(&cut_off));
+        }
+        if about_room.is_empty()
+            && let Some(host) = kept_by(weighed, Obstacle::NoAgent).first()
+        {
+            return CannotStart::new(Code::Depend, Hindrance::NoMember(None)).with(self.in_words(
+                name,
+                *host,
+                Obstacle::NoAgent,
+            ));
         }
         let without_unit = kept_by(weighed, Obstacle::Unit);
         if about_room.is_empty() && !without_unit.is_empty() {

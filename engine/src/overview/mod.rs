@@ -114,7 +114,20 @@ impl<'a> Overview<'a> {
             let (unavailable, in_trouble) =
                 (unavailable(node), node.store_trouble.is_some() || self.may_be_evacuated(id));
             let takes_trees = unavailable.is_some() && node.takes_trees();
-            (id, Host { unavailable, takes_trees, load, in_trouble, memory_mib, cpus, memory_limit, vcpu_limit })
+            (
+                id,
+                Host {
+                    unavailable,
+                    takes_trees,
+                    lacks_resource_agent: node.lacks_resource_agent,
+                    load,
+                    in_trouble,
+                    memory_mib,
+                    cpus,
+                    memory_limit,
+                    vcpu_limit,
+                },
+            )
         };
         let input =
             Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect());
@@ -194,7 +207,9 @@ impl<'a> Overview<'a> {
     /// Whether its failover domain prefers a host to the one that a service has.
     pub(crate) fn is_better(self, name: &ServiceName, at: NodeId, to: NodeId) -> bool {
         let Some(policy) = self.context.policy(name).filter(|policy| policy.domain.is_some()) else { return false };
-        let available = |id: NodeId| self.membership.takes(id, name);
+        // A host without its resource agent is remembered as better, so that the service fails back when the agent returns.
+        let will_take = |node: &NodeRecord| node.takes(name) || name.is_tree() && node.takes_trees();
+        let available = |id: NodeId| self.membership.get(id).is_some_and(will_take);
         let of = |node| self.context.cluster().map(|config| preference(config, policy, node, Some(at), available));
         self.context.allows(policy, to) && of(to) > of(at)
     }

@@ -156,6 +156,7 @@ impl Overview<'_> {
             node.standing == Standing::Online && node.readiness(ReadyFor::of(name)).hypervisor_error().is_none()
         };
         node.is_some_and(|node| answers(node) && node.storage.is_open() && node.mode == NodeMode::Active)
+            && !(name.is_tree() && node.is_some_and(|node| node.lacks_resource_agent))
             && !self.context.goes_down()
             && self.context.allows(policy, owner)
             // A daemon that has just started does not know its units yet.

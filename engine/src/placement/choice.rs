@@ -20,6 +20,8 @@ pub enum Obstacle {
     Offline,
     /// Its hypervisor has not reported yet what runs there.
     NotReady,
+    /// The service is a tree of resources, and the resource agent there does not answer.
+    NoAgent,
     /// It is cut off from its storage.
     CutOff,
     /// It is in maintenance or standby.
@@ -65,7 +67,9 @@ impl Obstacle {
             Self::NotReady | Self::CutOff => Code::Again,
             Self::Mode(_) | Self::Domain | Self::Memory { .. } | Self::Vcpus { .. } => Code::Domain,
             Self::Suspect(_) => Code::Fencing,
-            Self::Unit | Self::NotEmpty | Self::Exclusive | Self::Together(_) | Self::Apart(_) => Code::Depend,
+            Self::NoAgent | Self::Unit | Self::NotEmpty | Self::Exclusive | Self::Together(_) | Self::Apart(_) => {
+                Code::Depend
+            }
             Self::Tried => Code::Failure,
         }
     }
@@ -82,6 +86,7 @@ impl Obstacle {
             Self::Offline
             | Self::NotReady
             | Self::CutOff
+            | Self::NoAgent
             | Self::Mode(_)
             | Self::Domain
             | Self::Unit
@@ -184,6 +189,7 @@ impl Input {
     pub(crate) fn obstacle_if_available(&self, wanted: &Wanted<'_>, node: NodeId) -> Option<Obstacle> {
         (!self.allows(wanted.policy, node))
             .then_some(Obstacle::Domain)
+            .or_else(|| (wanted.name.is_tree() && self.host(node).lacks_resource_agent).then_some(Obstacle::NoAgent))
             .or_else(|| {
                 if mutant::is(Mutant::SuspectsIgnored) {
                     return None;

@@ -37,6 +37,8 @@ pub struct Host {
     pub unavailable: Option<Obstacle>,
     /// Whether it takes trees of resources all the same.
     pub takes_trees: bool,
+    /// Whether its resource agent is dead, so that it takes only VMs.
+    pub lacks_resource_agent: bool,
     /// What it runs.
     pub load: HostLoad,
     /// Whether something is wrong there, so that another host is better.

@@ -50,6 +50,16 @@ pub(super) fn alarms(Overview { context, services, membership }: Overview<'_>) -
             alarms.push(AlarmKind::ServicePartial.alarm(text).on([context.node_name(owner)]).of([name]));
         }
     }
+    let has_trees = context.cluster().is_some_and(|config| config.trees().next().is_some());
+    for (id, _) in membership.iter().filter(|(_, node)| has_trees && node.in_view() && node.lacks_resource_agent) {
+        let host = context.node_name(id);
+        if !alarms.iter().any(|alarm| alarm.is(AlarmKind::ResourceAgentSilent) && alarm.hosts.contains(&host)) {
+            let text = format!(
+                "{host} takes no services, because its resource agent does not answer; see there: systemctl status belay-resources.socket belay-resources"
+            );
+            alarms.push(AlarmKind::ResourceAgentSilent.alarm(text).on([host]));
+        }
+    }
     alarms
 }
 

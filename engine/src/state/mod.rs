@@ -174,6 +174,7 @@ impl State {
             What::Unprotected { domains } => self.membership.note_unprotected(&self.context, entry.from, domains),
             What::UnprotectedDisks { claims } => self.membership.note_unprotected_disks(entry.from, claims),
             What::Addresses(addresses) => self.membership.note_own_addresses(entry.from, addresses),
+            What::ResourceAgent { is_dead } => self.membership.note_resource_agent(entry.from, *is_dead),
             What::DisksInUse { vm, claims } => self.services.note_disks_in_use(entry.from, vm, claims),
             What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
             What::Health(report) => {

@@ -42,7 +42,7 @@ impl State {
         let since = assignments.as_of.services.replace(services.told());
         let mut changed = assign_services(self, me, since, &mut assignments.services);
         changed |= assign_work(self, me, committed, assignments);
-        let trees = Trees::of(self, committed);
+        let trees = Trees::of(self, me, committed);
         changed |= trees != assignments.trees;
         assignments.trees = trees;
         let migrations = Migrations::of(self.overview(), me);

@@ -17,12 +17,15 @@ pub struct Trees {
     pub settled: bool,
     /// Whether all members understand reports about unmanaged programs and links.
     pub idle_hosts_report: bool,
+    /// Whether the cluster counts this host's resource agent as dead. `None` unless all members understand that report.
+    pub agent_is_dead: Option<bool>,
 }
 
 /// Most comparisons are of one configuration with itself, and it may have thousands of VMs.
 impl PartialEq for Trees {
     fn eq(&self, other: &Self) -> bool {
-        (self.settled, self.idle_hosts_report) == (other.settled, other.idle_hosts_report)
+        (self.settled, self.idle_hosts_report, self.agent_is_dead)
+            == (other.settled, other.idle_hosts_report, other.agent_is_dead)
             && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
     }
 }
@@ -53,13 +56,16 @@ pub struct AssignedTree {
 }
 
 impl Trees {
-    pub(super) fn of(state: &State, committed: Index) -> Option<Self> {
+    pub(super) fn of(state: &State, me: NodeId, committed: Index) -> Option<Self> {
         let context = state.overview().context;
         let config = context.config().filter(|config| config.trees().next().is_some())?;
         Some(Self {
             config: Arc::clone(config),
             settled: context.configured <= committed,
             idle_hosts_report: context.has(Rule::IdleHostsWatchServices),
+            agent_is_dead: context
+                .has(Rule::DeadAgentsTakeNoServices)
+                .then(|| state.node(me).is_some_and(|node| node.lacks_resource_agent)),
         })
     }
 }

@@ -243,6 +243,13 @@ impl Health {
 }
 
 impl Membership {
+    /// A member says whether its resource agent answers.
+    pub(in crate::state) fn note_resource_agent(&mut self, node: NodeId, is_dead: bool) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) {
+            record.lacks_resource_agent = is_dead;
+        }
+    }
+
     /// A member says which IP addresses it has.
     pub(in crate::state) fn note_own_addresses(&mut self, node: NodeId, addresses: &Addresses) {
         if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) {

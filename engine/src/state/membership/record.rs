@@ -108,6 +108,9 @@ pub struct NodeRecord {
     /// The error of its store, which cannot be written.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store_trouble: Option<String>,
+    /// Its resource agent does not answer, so each start of a tree of resources would fail there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_resource_agent: bool,
     /// It joined for the first time, and its hypervisor has never answered.
     #[serde(default)]
     unheard: bool,
@@ -330,7 +333,9 @@ impl NodeRecord {
 
     /// Whether this service may.
     pub(crate) fn takes(&self, name: &ServiceName) -> bool {
-        self.readiness(ReadyFor::of(name)) == Readiness::Ready && self.is_open()
+        self.readiness(ReadyFor::of(name)) == Readiness::Ready
+            && self.is_open()
+            && !(name.is_tree() && self.lacks_resource_agent)
     }
 
     fn is_open(&self) -> bool {
@@ -358,7 +363,7 @@ belay_proto::since! {
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unprotected, unmanaged_size, silent_since, hypervisor_restarted, spared_until;
         V0_4: switched_off_by, watchdog_failed, quorum_grace,
-            only_cut_off, only_by_fallback, unprotected_disks, addresses;
+            only_cut_off, only_by_fallback, unprotected_disks, addresses, lacks_resource_agent;
     }
     struct Evacuation { SERVICES: service, until; V0_4: since, for_storage, has_failed; }
     struct Drain { FIRST: request, cause, deadline, empty, blocked; }

@@ -142,7 +142,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
         What::Inventory { .. } => "inventory",
         What::Facts { .. } => "facts",
         What::Delays(_) => "delays",
-        What::Addresses(_) | What::Health(_) => "health",
+        What::Addresses(_) | What::ResourceAgent { .. } | What::Health(_) => "health",
         What::Networks(_) => "networks",
         What::TapPutBack(_) => "tap put back",
         What::FoundDefinition { .. } | What::SetAside { .. } | What::Choices { .. } => "found definition",

@@ -97,6 +97,7 @@ impl NodeRecord {
     /// Its daemon is not in the view any more.
     pub(in crate::state::membership) fn forget_inventories(&mut self) {
         self.reported.clear();
+        self.lacks_resource_agent = false;
         self.end_readiness();
     }
 
