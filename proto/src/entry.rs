@@ -544,6 +544,11 @@ pub enum Seen {
         /// Whether a failure is the reason.
         failed: bool,
     },
+    /// The stop of a service under test has failed, although nothing of the service is left. The outcome follows.
+    UncleanStop {
+        /// The resources, and their errors.
+        reason: String,
+    },
     /// These resources are left stopped.
     ResourcesStopped {
         /// Their ids.

@@ -5,11 +5,12 @@ use super::service::{Facts, Output, Purpose, Service, Topic};
 use super::work::Task;
 use super::{ResourceAction, ResourceEvent};
 use crate::Moment;
+use crate::vm::shorten;
 use belay_engine::work::Assignments;
-use belay_proto::entry::What;
-use belay_proto::resources::{Answer, Message, Order};
+use belay_proto::entry::{Seen, What};
+use belay_proto::resources::{Answer, Message, Order, Presence};
 use belay_proto::tree::Tree;
-use belay_proto::{BootId, ServiceName};
+use belay_proto::{BootId, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -175,7 +176,16 @@ impl ResourceDriver {
         let Some(((_, purpose), presence)) = service.call.take().zip(self.link.presence(name.name())) else { return };
         match (purpose, answer) {
             (_, Answer::Late) => service.not_before = Some(now + AGAIN_AFTER),
-            (Purpose::Work(job), answer) => service.work_answered(now, (name, job), (answer, presence), &mut self.out),
+            (Purpose::Work(job), answer) => {
+                if let (Answer::Failed(reason), Presence::Absent) = (&answer, presence)
+                    && let Some(assigned) = self.assignments.services.get(name)
+                    && assigned.state == ServiceState::Stopping
+                    && assigned.tree.as_ref().is_some_and(|tree| tree.is_tested)
+                {
+                    self.out.observe(assigned, Seen::UncleanStop { reason: shorten(reason.clone()) });
+                }
+                service.work_answered(now, (name, job), (answer, presence), &mut self.out);
+            }
             (purpose, answer) => {
                 if matches!(answer, Answer::Failed(_)) {
                     service.not_before = Some(now + AGAIN_AFTER);

@@ -262,3 +262,11 @@ fn the_return_of_a_link_is_reported_after_the_start_that_has_failed_for_it() {
     begin_with(&host.ends(Presence::Absent, Answer::Failed("no link".into())), &["2 StartFailed", "LinkIsBack"]);
     assert!(host.step(ResourceEvent::Woken).is_empty());
 }
+
+#[test]
+fn the_cluster_hears_of_a_failed_stop_that_left_nothing_of_a_tested_service() {
+    let mut host = Host::started();
+    host.assign(3, ServiceState::Stopping, Some(WorkKind::Stop));
+    host.change(|assigned| assigned.tree.as_mut().unwrap().is_tested = true);
+    begin_with(&host.ends(Presence::Absent, Answer::Failed("it ended with 1".into())), &["UncleanStop", "3 Stopped"]);
+}

@@ -233,3 +233,24 @@ fn the_inventory_of_another_kind_of_services_says_nothing_of_a_vm() {
     assert_eq!(cluster.does(), "started node1");
     assert!(cluster.record().extra_copies.is_empty() && cluster.record().unanswered.is_empty());
 }
+
+#[test]
+fn the_result_of_a_test_warns_of_a_stop_that_failed_and_left_nothing() {
+    use belay_proto::entry::{Seen, What, WorkOutcome};
+    let mut cluster = Cluster::new();
+    let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");
+    let text = text.replace("</rm>", "<service name='web' autostart='0'><script name='s' file='/s'/></service></rm>");
+    cluster.apply(ONE, What::Config { text });
+    for member in cluster.state.view().unwrap().members.clone() {
+        cluster.apply(member.node, What::Inventory { kind: "service".into(), boot: member.boot, running: Vec::new() });
+    }
+    let web = || "service:web".parse().unwrap();
+    let epoch = |cluster: &Cluster| cluster.state.service(&web()).unwrap().epoch;
+    let request = cluster.ask(belay_proto::ServiceRequest::Test { service: web(), target: ONE });
+    cluster.apply(ONE, What::Outcome { service: web(), epoch: epoch(&cluster), outcome: WorkOutcome::Started });
+    let seen = Seen::UncleanStop { reason: "it ended with 1".into() };
+    cluster.apply(ONE, What::Observation { service: web(), epoch: epoch(&cluster), seen });
+    cluster.apply(ONE, What::Outcome { service: web(), epoch: epoch(&cluster), outcome: WorkOutcome::Stopped });
+    let verdict = cluster.answer(&request).unwrap();
+    assert_eq!((verdict.code, verdict.reason.as_str()), (belay_proto::Code::Success, "it ended with 1"));
+}

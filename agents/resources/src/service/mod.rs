@@ -44,6 +44,8 @@ struct Service {
     record: Record,
     /// By resource.
     monitors: BTreeMap<String, Monitor>,
+    /// Set during a test: the stops that have failed, although their resources are gone.
+    unclean_stops: Option<Vec<String>>,
 }
 
 pub(crate) fn is_late(begin_by_ms: Option<u64>) -> bool {
@@ -97,6 +99,7 @@ fn spawn(agent: &Arc<Agent>, name: &str, record: Option<Record>) -> io::Result<Q
         is_recorded: record.is_some(),
         record: record.unwrap_or_default(),
         monitors: BTreeMap::new(),
+        unclean_stops: None,
     };
     let has_calls = queue.has_calls.clone();
     std::thread::Builder::new().spawn(move || service.work(&received, &has_calls))?;
@@ -153,7 +156,7 @@ impl Service {
         if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
             log::warn(format_args!("cannot remove {}: {error}", path.display()));
         }
-        (self.is_recorded, self.record) = (false, Record::default());
+        (self.is_recorded, self.record, self.unclean_stops) = (false, Record::default(), None);
         self.agent.status.set_record(&self.name, None);
         self.agent.programs_changed.wake();
     }

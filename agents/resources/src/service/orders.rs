@@ -70,6 +70,7 @@ impl Service {
 
     fn test(&mut self, tree: Tree) -> Outcome {
         self.start(tree)?;
+        self.unclean_stops = Some(Vec::new());
         // Two checks of one resource must not run at once.
         self.monitors.clear();
         self.begin("test");
@@ -95,7 +96,12 @@ impl Service {
     fn stop(&mut self) -> Outcome {
         if self.is_recorded {
             self.stop_all()?;
+            let unclean = self.unclean_stops.take().unwrap_or_default();
             self.drop_record();
+            if !unclean.is_empty() {
+                // The service is absent, so the daemon counts it as stopped, and shows this as a warning.
+                return Err(unclean.join(". "));
+            }
         }
         Ok(())
     }

@@ -162,7 +162,7 @@ impl Service {
         for id in positions.iter().filter_map(|at| self.record.tree.resources.get(*at)).map(|it| &it.id) {
             self.monitors.remove(id);
         }
-        let (mut errors, mut left) = (Vec::new(), Vec::new());
+        let (mut errors, mut left, mut unclean) = (Vec::new(), Vec::new(), Vec::new());
         for position in self.stop_order().into_iter().filter(|at| positions.contains(at)) {
             let resource = self.record.tree.resources[position].clone();
             if !self.record.held.contains_key(&resource.id) {
@@ -176,6 +176,7 @@ impl Service {
             let (began, keeps_locks) = (Instant::now(), self.keeps_locks(&resource.id, positions));
             let stop = |part: &Part, context: StopContext, folder: &Path| {
                 stop_part(&resource, part, StopContext { keeps_locks, ..context }, folder)
+                    .map(|text| unclean.extend(text))
             };
             match self.release_parts(&resource, stop) {
                 Ok(()) => {
@@ -186,6 +187,9 @@ impl Service {
                     left.push(position);
                 }
             }
+        }
+        if let Some(stops) = &mut self.unclean_stops {
+            stops.extend(unclean);
         }
         if errors.is_empty() { Ok(()) } else { Err(errors.join(". ")) }
     }
@@ -216,7 +220,11 @@ impl Service {
     }
 
     /// Takes those parts of a resource out of the record for which `end` succeeds, or that another resource has too.
-    fn release_parts(&mut self, resource: &Resource, end: impl Fn(&Part, StopContext, &Path) -> Outcome) -> Outcome {
+    fn release_parts(
+        &mut self,
+        resource: &Resource,
+        mut end: impl FnMut(&Part, StopContext, &Path) -> Outcome,
+    ) -> Outcome {
         let (agent, id) = (self.agent.clone(), &resource.id);
         let mut outcome = Ok(());
         let parts = self.record.held.get(id).cloned().unwrap_or_default();
@@ -245,8 +253,8 @@ impl Service {
     }
 }
 
-/// The agent's own look decides, whatever the stop has answered.
-fn stop_part(resource: &Resource, part: &Part, mut context: StopContext, folder: &Path) -> Outcome {
+/// The agent's own look decides, whatever the stop has answered. Returns a warning if the part is gone although its stop failed.
+fn stop_part(resource: &Resource, part: &Part, mut context: StopContext, folder: &Path) -> Outcome<Option<String>> {
     let runner = Runner::new(folder, &part.identity(), limit(resource.stop_timeout));
     // A start that was interrupted or too slow may have mounted it all the same.
     context.started |= matches!(part, Part::Mount(_)) && part.quick_check(&runner).is_ok();
@@ -257,9 +265,10 @@ fn stop_part(resource: &Resource, part: &Part, mut context: StopContext, folder:
     match (stopped, gone) {
         (Err(cause), Err(left)) => Err(format!("{cause}; {left}")),
         (Err(cause), Ok(())) => {
-            log::warn(format_args!("{} is gone, although its stop failed: {cause}", resource.id));
-            Ok(())
+            let text = format!("{} is gone, although its stop failed: {cause}", resource.id);
+            log::warn(&text);
+            Ok(Some(text))
         }
-        (Ok(()), gone) => gone,
+        (Ok(()), gone) => gone.map(|()| None),
     }
 }

@@ -134,3 +134,15 @@ fn a_program_certainly_runs_if_its_status_has_said_stopped_before() {
     host.must("touch /run/t/a");
     client.until(|it| it.program_is_certain);
 }
+
+#[test]
+fn only_a_test_reports_a_stop_that_fails_and_leaves_nothing() {
+    let host = Host::new();
+    host.must("echo 'rm a; exit 1' >/run/t/a.stop");
+    let tree = tree([script(&host, "a")]);
+    let mut client = host.watch(&tree);
+    assert_eq!(client.call(Order::Test { name: "web".into(), tree: tree.clone() }), Answer::Done);
+    assert_fails(client.stop("web"), "script:a is gone, although its stop failed");
+    assert_eq!(client.presence(), &Presence::Absent);
+    assert_eq!((client.start("web", &tree), client.stop("web")), (Answer::Done, Answer::Done));
+}

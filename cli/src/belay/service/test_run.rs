@@ -20,7 +20,7 @@ const PROBLEMS: u8 = 3;
 #[command(after_help = "\
 The service really runs on each host for some seconds, with its addresses and
 data. One that runs is disabled first, and returns to its host at the end.
-A stop passes if nothing is left. The journal says if Belay had to help it.
+A stop that fails passes with a warning if nothing is left.
 
 Examples:
   belay service test web
@@ -133,5 +133,8 @@ fn test_on(socket: &Path, name: &ServiceName, host: &MemberStatus, console: &mut
         Code::Failure | Code::Aborted => format!("FAILED: {}\n", verdict.reason),
         _ => format!("not tested: {}\n", verdict.reason),
     }))?;
+    if verdict.code == Code::Success && !verdict.reason.is_empty() {
+        console.print_now(&plain(&format!("  WARNING: {}\n", verdict.reason)))?;
+    }
     Ok(verdict)
 }

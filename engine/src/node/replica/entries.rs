@@ -42,11 +42,13 @@ impl Replica {
             }
             return;
         }
-        let is_optional =
-            matches!(
-                what,
-                What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. }
-            ) || matches!(what, What::Observation { seen: Seen::Switched { .. } | Seen::DiskLock(_), .. });
+        let is_optional = matches!(
+            what,
+            What::SignOfLife { .. } | What::TapPutBack(_) | What::Unprotected { .. } | What::Uuids { .. }
+        ) || matches!(
+            what,
+            What::Observation { seen: Seen::Switched { .. } | Seen::DiskLock(_) | Seen::UncleanStop { .. }, .. }
+        );
         if is_optional && !self.state.protocol().carries(&what) {
             return;
         }

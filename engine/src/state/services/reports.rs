@@ -105,6 +105,7 @@ impl ManagedService<'_> {
             return;
         };
         let owner = self.record.phase.owner();
+        let warning = self.record.tree.unclean_stop.take().unwrap_or_default();
         self.happens(event, cause);
         if let Event::Stopped = event {
             self.record.suspects.retain(|id| Some(*id) != owner);
@@ -114,7 +115,7 @@ impl ManagedService<'_> {
             AfterStop::Disable { .. } => {
                 self.record.search = Search::default();
                 self.record.restarts.clear();
-                self.answer_success();
+                self.answer(Code::Success, warning);
             }
             AfterStop::Return { .. } => {
                 self.record.search = Search { prefer: owner, ..Search::default() };
@@ -228,7 +229,11 @@ impl ManagedService<'_> {
                     self.count_crash();
                 }
             }
+            Seen::UncleanStop { reason } if self.record.tree.is_tested => {
+                self.record.tree.unclean_stop = Some(reason.clone())
+            }
             Seen::Unmanaged { .. }
+            | Seen::UncleanStop { .. }
             | Seen::UnmanagedProgram { .. }
             | Seen::LinkIsBack
             | Seen::ResourceFailed { .. }

@@ -52,6 +52,9 @@ pub struct TreeRecord {
     /// It is on its host only for a test, and is disabled afterwards.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_tested: bool,
+    /// What went wrong in the stop of that test, although it left nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unclean_stop: Option<String>,
 }
 
 impl TreeRecord {
@@ -243,7 +246,7 @@ impl ManagedService<'_> {
         }
         let tree = &mut self.record.tree;
         tree.stopped.clear();
-        (tree.recovers, tree.stays_failed) = (false, false);
+        (tree.recovers, tree.stays_failed, tree.unclean_stop) = (false, false, None);
     }
 }
 
@@ -256,6 +259,6 @@ belay_proto::since! {
     struct TreeRecord {
         SERVICES: stopped, unmanaged, unchecked, convalesces, recovers, dependants_first, stays_failed, cost_a_host, ignored;
         V0_3: unmanaged_programs, spared, is_tested;
-        V0_4: held_by_programs;
+        V0_4: held_by_programs, unclean_stop;
     }
 }

@@ -133,7 +133,7 @@ pub(crate) fn kind(what: &What) -> &'static str {
             Seen::IoError { .. } | Seen::DiskLock(_) => "io error",
             Seen::Unknown { .. } => "unknown",
             Seen::ResourceFailed { .. } => "resource failed",
-            Seen::ResourcesTouched { .. } => "resources touched",
+            Seen::ResourcesTouched { .. } | Seen::UncleanStop { .. } => "resources touched",
             Seen::ResourcesStopped { .. } => "resources stopped",
             Seen::Unmanaged { .. } => "unmanaged",
             Seen::UnmanagedProgram { .. } => "unmanaged program",
