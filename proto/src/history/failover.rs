@@ -2,6 +2,8 @@
 //!
 //! A failover begins when the cluster loses a host, or when a VM or service fails. It ends when the host is proven off or is
 //! back, and each VM runs again or stays off. Only names, states and causes count here, never a severity or a text.
+//!
+//! If a host gives up, its failover begins when its storage began to hang, and includes what has failed there meanwhile.
 
 use super::{EventId, EventKind, EventName, HistoryEvent, SubjectState};
 use crate::control::{MemberState, Status};
@@ -63,7 +65,7 @@ pub struct Outage {
     pub waits_for_fencing: bool,
     /// How often it failed on its own.
     pub failures: u32,
-    /// When it failed, or its host was lost.
+    /// When it failed, its storage began to hang, or its host was lost.
     pub since: Timestamp,
     /// When it ran again, or was left off; none until then.
     pub until: Option<Timestamp>,
@@ -89,7 +91,9 @@ pub fn failovers<'a>(events: impl IntoIterator<Item = &'a HistoryEvent>, status:
     reader.end_what_status_has_ended(status);
     let all = reader.groups.into_iter().filter_map(|group| group.finish(status));
     let may_be_test = |it: &Failover| it.services.is_empty() && (it.requested || it.partial && it.ended.is_some());
-    all.filter(|failover| !may_be_test(failover)).collect()
+    let mut all: Vec<Failover> = all.filter(|failover| !may_be_test(failover)).collect();
+    all.sort_by_key(|failover| failover.id);
+    all
 }
 
 /// A failover while the events are read.
@@ -98,6 +102,8 @@ struct Group<'a> {
     requested: bool,
     partial: bool,
     hosts: BTreeMap<NodeId, LostHost>,
+    /// Since when the storage had been hanging on the hosts that gave up.
+    hung_since: BTreeMap<NodeId, Timestamp>,
     services: BTreeMap<&'a ServiceName, Outage>,
     events: BTreeMap<EventId, &'a HistoryEvent>,
 }
@@ -130,7 +136,17 @@ impl<'a> Group<'a> {
         // One that has moved from one of the lost hosts to another counts once.
         services
             .sort_by(|one, other| (&one.name, !one.waits_for_fencing).cmp(&(&other.name, !other.waits_for_fencing)));
-        services.dedup_by(|one, other| one.name == other.name);
+        services.dedup_by(|other, kept| {
+            if other.name == kept.name {
+                (kept.since, kept.failures) = (kept.since.min(other.since), other.failures);
+            }
+            other.name == kept.name
+        });
+        for outage in services.iter_mut().filter(|outage| !outage.name.is_tree()) {
+            if let Some(since) = outage.host.and_then(|host| self.hung_since.get(&host)) {
+                outage.since = outage.since.min(*since);
+            }
+        }
         let first = self.events.values().next()?;
         let began = hosts.iter().map(|host| host.since).fold(first.time, Timestamp::min);
         let mut ends = hosts.iter().map(|host| host.until).chain(services.iter().map(|service| service.until));
@@ -167,6 +183,10 @@ struct Reader<'a> {
     first: Option<EventId>,
     groups: Vec<Group<'a>>,
     losses: BTreeMap<NodeId, Loss>,
+    /// The first report of each host whose storage still hangs.
+    hangs: BTreeMap<NodeId, &'a HistoryEvent>,
+    /// The hosts that have given up, until their loss begins.
+    gave_up: BTreeMap<NodeId, &'a HistoryEvent>,
     /// The newest change of each host's membership.
     changes: BTreeMap<NodeId, &'a HistoryEvent>,
     /// The events about hosts that a group has, to follow causes.
@@ -178,6 +198,7 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn host_event(&mut self, node: NodeId, event: &'a HistoryEvent) {
         use EventName::{DaemonLost, FencingAttempted, FencingFailed, FencingRequested, HostLost, NoFenceMethod};
+        self.note_symptom(node, event);
         let goes_on = self.losses.get(&node).is_some_and(|loss| !loss.is_over || loss.last == event.id.index);
         match event.name {
             _ if goes_on => self.loss_goes_on(node, event),
@@ -202,6 +223,53 @@ impl<'a> Reader<'a> {
         }
     }
 
+    fn note_symptom(&mut self, node: NodeId, event: &'a HistoryEvent) {
+        match event.name {
+            Some(EventName::StorageHangs) => _ = self.hangs.entry(node).or_insert(event),
+            Some(EventName::StorageAnswers) => _ = self.hangs.remove(&node),
+            Some(EventName::HostGivesUp) => _ = self.gave_up.insert(node, event),
+            Some(EventName::HostStays) => _ = self.gave_up.remove(&node),
+            // A new daemon does not report the end of a hang that it has never seen.
+            _ if is_host(event, MemberState::Left) || is_host(event, MemberState::Down) => {
+                self.hangs.remove(&node);
+                self.gave_up.remove(&node);
+            }
+            _ => {}
+        }
+    }
+
+    /// If this host has given up, moves what led to that into the newest group, which is that of its loss.
+    fn include_symptoms(&mut self, node: NodeId) {
+        let hang = self.hangs.remove(&node);
+        let Some((gave_up, (group, earlier))) = self.gave_up.remove(&node).zip(self.groups.split_last_mut()) else {
+            return;
+        };
+        hang.into_iter().chain([gave_up]).for_each(|event| group.add(event));
+        group.hung_since.extend(hang.map(|event| (node, event.time)));
+        let at = earlier.len();
+        for Group { services, events, .. } in earlier.iter_mut().filter(|other| other.hosts.is_empty()) {
+            services.retain(|name, outage| {
+                let failed_here = events.get(&outage.event).is_some_and(|event| event.node == Some(node));
+                // One that has recovered on another host, or before the storage hung, has a failover of its own.
+                let stayed = outage.runs_on.is_none_or(|host| host == node);
+                let overlaps = outage.until.is_none_or(|until| until >= hang.unwrap_or(gave_up).time);
+                if !(failed_here && stayed && overlaps) {
+                    return true;
+                }
+                events
+                    .values()
+                    .filter(|event| event.service.as_ref() == Some(*name))
+                    .for_each(|event| group.add(event));
+                events.retain(|_, event| event.service.as_ref() != Some(*name));
+                let merged = group.services.entry(*name).or_insert_with(|| Outage { failures: 0, ..outage.clone() });
+                merged.failures = merged.failures.saturating_add(outage.failures);
+                (merged.host, merged.until, merged.runs_on) = (Some(node), outage.until, outage.runs_on);
+                self.down.entry(*name).and_modify(|(groups, _)| groups.push(at));
+                false
+            });
+        }
+    }
+
     fn cause_of(&self, event: &HistoryEvent) -> Option<(usize, &'a HistoryEvent)> {
         self.causes.get(&event.cause?).copied()
     }
@@ -219,6 +287,7 @@ impl<'a> Reader<'a> {
         if let Some(group) = self.groups.last_mut() {
             group.hosts.insert(node, LostHost { node, event: event.id, since: event.time, until: None, alive });
         }
+        self.include_symptoms(node);
         self.losses.insert(node, Loss { group: self.groups.len() - 1, last: event.id.index, is_over: false });
         self.loss_goes_on(node, event);
     }
@@ -307,7 +376,7 @@ impl<'a> Reader<'a> {
         let Some((groups, last)) = self.down.get_mut(name) else { return };
         *last = event.id.index;
         for at in groups {
-            if let Some(group) = self.groups.get_mut(*at) {
+            if let Some(group) = self.groups.get_mut(*at).filter(|group| group.services.contains_key(name)) {
                 group.add(event);
             }
         }

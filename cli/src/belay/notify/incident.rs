@@ -44,8 +44,16 @@ pub(super) struct Trouble {
 /// The loss of a host, or the end of a service with it.
 #[derive(Clone, Copy)]
 pub(super) struct Loss<'a> {
-    pub(super) failover: &'a Failover,
+    failover: &'a Failover,
     host: NodeId,
+}
+
+impl Loss<'_> {
+    /// The event and the time of the loss itself. The failover may begin with a symptom that has had its own message.
+    pub(super) fn beginning(self) -> (EventId, Timestamp) {
+        let hosts = self.failover.hosts.iter().map(|host| (host.event, host.since));
+        hosts.min().unwrap_or((self.failover.id, self.failover.began))
+    }
 }
 
 /// The losses in these failovers, by the events that say so.
@@ -86,8 +94,8 @@ impl Incident {
     }
 
     pub(super) fn note(&mut self, event: &HistoryEvent, loss: Option<Loss<'_>>) {
-        if let Some(Loss { failover, host }) = loss {
-            self.hosts.entry(host).or_insert(failover.began);
+        if let Some(loss) = loss {
+            self.hosts.entry(loss.host).or_insert(loss.beginning().1);
         }
         let Some(service) = &event.service else { return };
         let with_host = loss.map(|loss| loss.host);

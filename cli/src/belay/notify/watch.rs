@@ -144,7 +144,7 @@ impl Watch {
         let open = self.incidents.iter().position(|incident| bad && !incident.told);
         let at = known.or(open).unwrap_or(self.incidents.len());
         if at == self.incidents.len() && bad {
-            let (first, began) = loss.map_or((event.id, event.time), |loss| (loss.failover.id, loss.failover.began));
+            let (first, began) = loss.map_or((event.id, event.time), Loss::beginning);
             self.incidents.push(Incident::new(first, began, witnesses_of(began, status), now));
         }
         let Some(incident) = self.incidents.get_mut(at) else { return };

@@ -8,7 +8,7 @@ use belay_proto::control::Status;
 use belay_proto::entry::{Entry, FenceOutcome, GoneReason, Seen, View, What, WorkOutcome};
 use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use belay_proto::history::failover::{Failover, failovers};
-use belay_proto::history::{EventKind, HistoryEvent, Severity};
+use belay_proto::history::{EventId, EventKind, EventName, HistoryEvent, Severity};
 use belay_proto::{ClusterRequest, NodeId, NodeMode, ServiceName, ServiceRequest, ServiceState, Span};
 use jiff::tz::TimeZone;
 use std::collections::BTreeMap;
@@ -297,6 +297,36 @@ fn a_failover_whose_last_events_are_missing_ends_as_the_status_says() {
         let found = failovers(&scene.events[..known], &scene.status());
         assert!(found.len() == 1 && found[0].ended.is_some(), "{found:#?}");
     }
+}
+
+#[test]
+fn a_storage_fault_is_one_failover_from_its_first_symptom() {
+    let mut scene = Scene::new();
+    // The grouping reads only names, so this test does not depend on when the engine lets a host give up.
+    let note = |scene: &mut Scene, name| {
+        scene.wait(30);
+        let (id, time) = (EventId { index: scene.state.index(), part: 1000 }, scene.state.time());
+        scene.events.push(HistoryEvent { id, time, name: Some(name), state: None, ..about_node2() });
+        time
+    };
+    let began = note(&mut scene, EventName::StorageHangs);
+    scene.dies("web1");
+    note(&mut scene, EventName::HostGivesUp);
+    scene.lose(&[2]);
+    let while_fencing = scene.failovers();
+    scene.fence(2, true);
+    scene.finish_starts();
+    for found in [while_fencing, scene.failovers()] {
+        let [failover] = found.as_slice() else { panic!("{found:#?}") };
+        assert_eq!((failover.began, names(failover)), (began, OF_NODE2.to_vec()));
+        let vms: Vec<_> = failover.services[1..].iter().map(|it| (it.since, it.failures)).collect();
+        assert_eq!(vms, [(began, 0), (began, 1)]);
+    }
+    assert!(scene.failovers()[0].ended.is_some());
+}
+
+fn about_node2() -> HistoryEvent {
+    away_for_a_moment().events.into_iter().find(|event| event.name == Some(EventName::HostLost)).unwrap()
 }
 
 fn scenes() -> BTreeMap<&'static str, Scene> {
