@@ -4,6 +4,9 @@ use crate::{NodeId, Span};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// How the event `migration-cancelled` ends if an administrator was the cause. The state stores this text.
+pub const CANCELLED_ON_REQUEST: &str = "asked for that";
+
 /// What QEMU says about a migration that is under way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {

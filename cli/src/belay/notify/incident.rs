@@ -3,6 +3,7 @@
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::failover::{Failover, Outage};
 use belay_proto::history::{EventId, EventKind, EventName, HistoryEvent};
+use belay_proto::migration::CANCELLED_ON_REQUEST;
 use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,9 @@ pub(super) struct Incident {
     pub(super) began: Timestamp,
     /// The lost hosts, and since when, in cluster time.
     pub(super) hosts: BTreeMap<NodeId, Timestamp>,
+    /// The hosts that an administrator asked to fence, with the text of that event.
+    #[serde(default)]
+    pub(super) requested: BTreeMap<NodeId, String>,
     /// What happened to services.
     pub(super) services: BTreeMap<ServiceName, Trouble>,
     /// The hosts that may tell of it.
@@ -71,6 +75,9 @@ pub(super) fn losses(failovers: &[Failover]) -> BTreeMap<EventId, Loss<'_>> {
 /// not: the service has not failed, and has an alarm.
 pub(super) fn is_trouble(event: &HistoryEvent) -> bool {
     use EventName::*;
+    if event.name == Some(MigrationCancelled) && event.text.ends_with(CANCELLED_ON_REQUEST) {
+        return false;
+    }
     let failures =
         [Died, Missing, Panicked, PanickedAndRestarted, ResourceFailed, EndedWithHost, LostInMigration, Killed];
     let while_it_runs =
@@ -84,7 +91,17 @@ pub(super) fn is_trouble(event: &HistoryEvent) -> bool {
 impl Incident {
     pub(super) fn new(first: EventId, began: Timestamp, witnesses: BTreeSet<NodeId>, now: Timestamp) -> Self {
         let (hosts, services) = (BTreeMap::new(), BTreeMap::new());
-        Self { first, began, hosts, services, witnesses, noticed: now, active: now, told: false }
+        Self {
+            first,
+            began,
+            hosts,
+            requested: BTreeMap::new(),
+            services,
+            witnesses,
+            noticed: now,
+            active: now,
+            told: false,
+        }
     }
 
     /// Whether an event belongs to it for certain.
@@ -96,6 +113,12 @@ impl Incident {
     pub(super) fn note(&mut self, event: &HistoryEvent, loss: Option<Loss<'_>>) {
         if let Some(loss) = loss {
             self.hosts.entry(loss.host).or_insert(loss.beginning().1);
+            if loss.failover.requested
+                && let Some(request) =
+                    loss.failover.events.iter().find(|it| it.name == Some(EventName::FencingRequested))
+            {
+                self.requested.insert(loss.host, request.text.clone());
+            }
         }
         let Some(service) = &event.service else { return };
         let with_host = loss.map(|loss| loss.host);

@@ -142,7 +142,10 @@ pub(super) fn about_incident(
             MemberState::Lost => lost_words(host, &waiting),
             _ => host_words(host, incident, status, zone),
         };
-        let _ = writeln!(details, "{} failed{at}{words}", host.name);
+        let _ = match incident.requested.get(&host.id) {
+            Some(request) => writeln!(details, "{request}{at}. It left the cluster{words}"),
+            None => writeln!(details, "{} failed{at}{words}", host.name),
+        };
     }
     let alone = incident.services.iter().filter(|(_, trouble)| trouble.with_host.is_none());
     for (name, trouble) in alone.clone().take(LISTED) {
@@ -175,7 +178,10 @@ pub(super) fn about_incident(
 }
 
 fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &[&Outage], status: &Status) -> String {
-    let names = hosts.iter().map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+    let failed = hosts.iter().filter(|host| !incident.requested.contains_key(&host.id));
+    let failed = failed.map(|host| host.name.as_str()).collect::<Vec<_>>().join(", ");
+    let requests = hosts.iter().filter_map(|host| incident.requested.get(&host.id).cloned());
+    let cause = requests.chain((!failed.is_empty()).then(|| format!("{failed} failed"))).collect::<Vec<_>>().join(", ");
     let kinds = Kinds::of(incident.services.keys());
     let all = kinds.total();
     let what = match (hosts, incident.services.first_key_value()) {
@@ -186,12 +192,12 @@ fn summary(hosts: &[&MemberStatus], incident: &Incident, down: usize, waiting: &
             let is_down = |name: &&ServiceName| names::service(status, name).is_some_and(|it| it.serving().is_fault());
             let down: Vec<_> = waiting.iter().map(|service| &service.name).filter(is_down).collect();
             if let Some(fate) = probable_fate(&down, false) {
-                return format!("{names} failed, and {fate}");
+                return format!("{cause}, and {fate}");
             }
             let waiting = Kinds::of(waiting.iter().map(|service| &service.name)).plural();
-            return format!("{names} failed, and {waiting} wait until fencing succeeds");
+            return format!("{cause}, and {waiting} wait until fencing succeeds");
         }
-        _ => format!("{names} failed"),
+        _ => cause,
     };
     match (all, down) {
         (0, _) => what,

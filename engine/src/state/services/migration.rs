@@ -13,7 +13,7 @@ use crate::state::journal::Cause;
 use crate::state::membership::record::{NodeRecord, Standing};
 use belay_proto::entry::GoneReason;
 use belay_proto::history::EventName;
-use belay_proto::migration::Transfer;
+use belay_proto::migration::{CANCELLED_ON_REQUEST, Transfer};
 use belay_proto::{Code, NodeId, Rule, Span};
 
 /// A migration that an administrator has cancelled begins again after this time, if its reason still holds.
@@ -65,7 +65,7 @@ impl ManagedService<'_> {
                     format!("Belay began it, and tries again in {REST_AFTER_CANCEL} if the VM still has to leave");
                 let reason = if self.record.request.is_some() { String::new() } else { again };
                 self.record.moves.cancelled = true;
-                self.cancel_move(&format!("{by} asked for that"), Cause::Before);
+                self.cancel_move(&format!("{by} {CANCELLED_ON_REQUEST}"), Cause::Before);
                 (Code::Success, reason)
             }
             Phase::Migrating { .. } => (Code::Success, "it was ending already".to_owned()),

@@ -248,7 +248,16 @@ fn fencing_on_request_is_a_failover_if_the_host_has_vms() {
     let found = scene.failovers();
     let [failover] = found.as_slice() else { panic!("{found:#?}") };
     assert!(failover.requested && failover.ended.is_some() && names(failover) == ["vm:mail1"], "{failover:#?}");
-    assert_eq!(scene.messages()[0].summary, "node3 failed, and its VM runs again");
+    assert_eq!(scene.messages()[0].summary, "root asked to fence node3, and its VM runs again");
+}
+
+#[test]
+fn a_migration_that_an_administrator_cancels_gets_no_message() {
+    let mut scene = Scene::new();
+    scene.ask(ClusterRequest::SetMode { node: NodeId(3), mode: NodeMode::Maintenance, reason: <_>::default() });
+    scene.ask(ClusterRequest::CancelMigration { vm: ServiceName::vm("mail1").unwrap() });
+    assert!(scene.events.iter().any(|event| event.name == Some(EventName::MigrationCancelled)));
+    assert_eq!(scene.messages(), []);
 }
 
 #[test]
