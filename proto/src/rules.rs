@@ -257,6 +257,8 @@ rules! {
         RunningProgramsHoldStarts,
         /// A host whose resource agent was dead counted as ready for services.
         DeadAgentsTakeNoServices,
+        /// Checks that had found a problem were repeated only after 15 minutes.
+        ChecksBackOff,
     }
 }
 

@@ -89,7 +89,7 @@ pub(crate) fn widens(decision: &Decision) -> bool {
         decision,
         Decision::Service(..)
             | Decision::Host(_, HostOrder::Drain(_) | HostOrder::Watchdog { .. } | HostOrder::SwitchOn { .. })
-            | Decision::Cluster(ClusterOrder::BeginChecks | ClusterOrder::BalanceAt(_))
+            | Decision::Cluster(ClusterOrder::BeginChecks | ClusterOrder::RepeatChecks | ClusterOrder::BalanceAt(_))
     )
 }
 

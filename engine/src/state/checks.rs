@@ -24,6 +24,9 @@ const NIGHT_MS: u64 = 2 * 3600 * 1000;
 pub(crate) struct Checks {
     round: u64,
     begun: Timestamp,
+    /// How many rounds in a row have only repeated the one before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    repeats: Option<u32>,
 }
 
 /// The last report of a host.
@@ -49,7 +52,18 @@ impl Checks {
     /// Begins a round.
     pub(super) fn begin(&mut self, context: &Context) {
         self.round = self.round.saturating_add(1);
-        self.begun = context.time;
+        (self.begun, self.repeats) = (context.time, None);
+    }
+
+    /// Begins a round although nothing has changed.
+    pub(super) fn repeat(&mut self, context: &Context) {
+        let repeats = self.repeats().saturating_add(1);
+        self.begin(context);
+        self.repeats = context.has(Rule::ChecksBackOff).then_some(repeats);
+    }
+
+    pub(crate) fn repeats(&self) -> u32 {
+        self.repeats.unwrap_or(0)
     }
 
     /// When the round of the next night begins. Without a configuration there is nothing to check.
@@ -107,6 +121,12 @@ impl HostCheck {
         *self == Self::default()
     }
 
+    /// Whether it has found a problem that matters for placement or failover, and may end without a change of the cluster.
+    pub(crate) fn needs_repeating(&self) -> bool {
+        let mut kinds = self.found.iter().map(|found| found.finding.kind);
+        kinds.any(|kind| kind.prevents_start() || kind == FindingKind::Migration || threatens_failover(kind))
+    }
+
     /// What keeps a VM or a service from the host.
     fn lacks(&self, name: &ServiceName) -> Option<&Finding> {
         let mut found = self.found.iter().filter(|found| found.finding.kind.prevents_start());
@@ -129,7 +149,12 @@ impl State {
         };
         let has_recovered = self.context.has(Rule::FencingIsWeighed) && record.check.found.iter().any(is_gone);
         let recovered = if has_recovered { Some(self.context.time) } else { record.check.recovered };
-        self.membership.note_check(from, HostCheck { round, by: record.incarnation, found, recovered });
+        let check = HostCheck { round, by: record.incarnation, found, recovered };
+        // An old problem of another host must not slow down the checks of one that has just booted or has just gone wrong.
+        if check.needs_repeating() && (check.by != record.check.by || !record.check.needs_repeating()) {
+            self.checks.repeats = None;
+        }
+        self.membership.note_check(from, check);
     }
 }
 
@@ -147,8 +172,8 @@ impl<'a> Overview<'a> {
 }
 
 belay_proto::since! {
-    struct Checks { FIRST: round, begun; }
     struct HostCheck { FIRST: round, by, found; V0_4: recovered; }
+    struct Checks { FIRST: round, begun; V0_4: repeats; }
 }
 
 #[cfg(test)]
@@ -157,7 +182,7 @@ mod tests {
 
     #[test]
     fn the_next_round_begins_in_the_next_night() {
-        let due = |begun| Checks { round: 1, begun: Timestamp(begun) }.night().map(|night| night.0);
+        let due = |begun| Checks { round: 1, begun: Timestamp(begun), repeats: None }.night().map(|night| night.0);
         assert_eq!(due(0), Some(NIGHT_MS));
         assert_eq!(due(NIGHT_MS - 1), Some(NIGHT_MS));
         assert_eq!(due(NIGHT_MS), Some(NIGHT_MS + DAY_MS));

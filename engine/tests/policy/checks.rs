@@ -121,7 +121,7 @@ fn hosts_check_again_soon_while_one_lacks_something() {
     for (node, lacks) in [(ONE, false), (TWO, true), (THREE, false)] {
         cluster.checked(node, Some(if lacks { vec![found(missing_bridge(), &["a"])] } else { Vec::new() }));
     }
-    cluster.pass(600);
+    cluster.pass(20);
     assert_eq!(cluster.ordered(TWO), None);
     cluster.pass(600);
     for node in [ONE, TWO, THREE] {
@@ -212,4 +212,16 @@ fn what_a_service_lacks_does_not_concern_a_vm_of_the_same_name() {
     assert_eq!(cluster.alarm_data(), ["service-unprotected [node1] [service:a] belay service check"]);
     let lacking = |name| cluster.state.why(&name).unwrap().hosts.iter().filter(|host| host.lacks.is_some()).count();
     assert_eq!((lacking("service:a".parse().unwrap()), lacking(a())), (2, 0));
+}
+
+#[test]
+fn checks_that_find_a_problem_are_repeated_with_exponential_backoff() {
+    let mut cluster = Cluster::new();
+    for pause in [30, 60, 120, 240, 480, 900, 900] {
+        for node in [ONE, TWO, THREE] {
+            cluster.checked(node, Some(vec![found(missing_bridge(), &["a"])]));
+        }
+        assert_eq!(cluster.pass(pause - 5).ordered(ONE), None, "{pause}");
+        assert!(cluster.pass(5).ordered(ONE).is_some(), "{pause}");
+    }
 }

@@ -13,6 +13,8 @@ pub(crate) enum ClusterOrder {
     Arm,
     /// All members check themselves and their VMs.
     BeginChecks,
+    /// The same only because time has passed, so the next pause is longer.
+    RepeatChecks,
     /// Belay looks at the load again then.
     BalanceAt(Timestamp),
     /// The run of `belay patch` goes on, or pauses.
@@ -35,6 +37,7 @@ pub(super) fn apply(state: &mut State, order: ClusterOrder, cause: Option<EventI
         ClusterOrder::Arm => state.arm_again("the disarmed time is over: the cluster is armed again"),
         ClusterOrder::BalanceAt(time) => context.balances_at = Some(time),
         ClusterOrder::Patch(change) => state.change_patch(change),
+        ClusterOrder::RepeatChecks => state.checks.repeat(context),
         ClusterOrder::BeginChecks => state.checks.begin(context),
         ClusterOrder::HostsGoDown { hosts, in_a_row } => {
             (context.hosts_shut_down, context.hosts_go_in_a_row) = (hosts, in_a_row);
