@@ -259,6 +259,8 @@ rules! {
         DeadAgentsTakeNoServices,
         /// Checks that had found a problem were repeated only after 15 minutes.
         ChecksBackOff,
+        /// No event said why a restart took place on another host, and one said "1 restarts".
+        RecoveriesAreExplained,
     }
 }
 

@@ -147,7 +147,8 @@ fn line(summary: Summary, detail: &str) -> String {
         Phase::Leaving if detail.is_empty() => "leaving",
         Phase::Leaving => return detail.to_owned(),
     };
-    format!("{phase}, {online} of {members} members online, {services_here} VMs here")
+    let vms = if services_here == 1 { "VM" } else { "VMs" };
+    format!("{phase}, {online} of {members} members online, {services_here} {vms} here")
 }
 
 fn tell(states: &[NotifyState<'_>]) {

@@ -61,8 +61,8 @@ pub(crate) enum Event<'a> {
     StopFailed { reason: &'a str, is_repeated: bool },
     /// The same for a tree of resources, which may go on without an administrator.
     ResourcesLeft { reason: &'a str },
-    /// It died. `in_place` says whether its owner may start it again at once.
-    Died { decision: Decision, policy: &'a Policy, in_place: bool },
+    /// It died. `in_place` says whether its owner may start it again at once. `has_singular` is for [`Decision::words`].
+    Died { decision: Decision, policy: &'a Policy, in_place: bool, has_singular: bool },
     /// Its guest powered itself off, and its policy accepts that.
     PoweredOff,
     /// An administrator saved it.
@@ -206,14 +206,14 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             Started { owner }
             | EndedFrozen { owner, .. }
             | Seeking { owner, left: GoneReason::Missing | GoneReason::Interrupted | GoneReason::Halted, then: None },
-            Event::Died { decision, policy, in_place },
+            Event::Died { decision, policy, in_place, has_singular },
         ) => {
             let phase = match decision {
                 Decision::Restart(_) if *in_place => Starting { owner: *owner },
                 Decision::Restart(_) | Decision::RelocateExceeded | Decision::Relocate => waiting,
                 Decision::DisableExceeded | Decision::Disable => Disabled,
             };
-            Next::decides(phase, EventName::RecoveryDecided, decision.words(policy, &name(*owner)))
+            Next::decides(phase, EventName::RecoveryDecided, decision.words(policy, &name(*owner), *has_singular))
         }
         (
             Started { .. } | EndedFrozen { .. } | Seeking { left: GoneReason::Missing, then: None, .. },

@@ -23,16 +23,17 @@ pub(crate) enum Decision {
 }
 
 impl Decision {
-    /// The decision as text. `place` is the host where the service died.
-    pub(crate) fn words(self, policy: &Policy, place: &str) -> String {
+    /// The decision as text. `place` is the host where the service died. Without `has_singular`, it is the text of older protocols.
+    pub(crate) fn words(self, policy: &Policy, place: &str, has_singular: bool) -> String {
         let (max, window) = (policy.max_restarts, policy.restart_expire_time);
+        let restarts = if max == 1 && has_singular { "restart is" } else { "restarts are" };
         match self {
             Self::Restart(_) if max == 0 => format!("restarting on {place}"),
             Self::Restart(count) if window.is_zero() => format!("restarting on {place} (restart {count} of {max})"),
             Self::Restart(count) => format!("restarting on {place} (restart {count} of {max} within {window})"),
-            Self::RelocateExceeded => format!("{max} restarts are used up; moving it to another member"),
+            Self::RelocateExceeded => format!("{max} {restarts} used up; moving it to another member"),
             Self::Relocate => "moving it to another member".into(),
-            Self::DisableExceeded => format!("{max} restarts are used up; disabled"),
+            Self::DisableExceeded => format!("{max} {restarts} used up; disabled"),
             Self::Disable => "disabled, as its recovery says".into(),
         }
     }

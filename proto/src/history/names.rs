@@ -171,7 +171,7 @@ V0_3 {
     }
     Service {
         FailsBack "fails-back" Notice "It moves to a better host."
-        AvoidsHost "avoids-host" Notice "It restarts on another host, because its own has run out of memory."
+        AvoidsHost "avoids-host" Notice "It restarts on another host, because its own has run out of memory or cannot take it."
         StopsForShutdown "stops-for-shutdown" Notice "It is stopped, because the cluster goes down."
         DependencyGone "dependency-gone" Warning "It is stopped, because a service that it depends on is gone."
         StopsBeforeDependency "stops-before-dependency" Notice "It is stopped before a service that it depends on."

@@ -128,7 +128,8 @@ impl ManagedService<'_> {
         self.count_crash();
         let pauses = self.needs_pause(owner);
         let in_place = matches!(decision, Decision::Restart(_)) && may_stay && !pauses;
-        self.happens(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
+        let has_singular = self.context.has(Rule::RecoveriesAreExplained);
+        self.happens(&Event::Died { decision, policy: &policy, in_place, has_singular }, Cause::Before);
         self.record.search = match decision {
             Decision::Restart(_) if !in_place => Search { prefer: Some(owner), ..Search::default() },
             Decision::RelocateExceeded | Decision::Relocate => Search { avoid: Some(owner), ..Search::default() },

@@ -29,6 +29,7 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
     match order {
         ServiceOrder::Start { on } => {
             record.by_hand_on = None;
+            explain_other_host(service, on, cause);
             service.start_on(on, cause);
         }
         ServiceOrder::Queue { on } => {
@@ -123,6 +124,20 @@ pub(in crate::state) fn apply(service: &mut ManagedService<'_>, order: ServiceOr
             }
             service.answer(Code::Failure, reason);
         }
+    }
+}
+
+/// The recovery policy announces a restart on the same host before placement has had its say.
+fn explain_other_host(service: &mut ManagedService<'_>, on: NodeId, cause: Cause) {
+    let record = &*service.record;
+    let Some(former) = record.search.prefer.filter(|host| *host != on && record.last_owner == Some(*host)) else {
+        return;
+    };
+    // A start that has failed has its own event.
+    if service.context.has(Rule::RecoveriesAreExplained) && record.search.tried.is_empty() {
+        let obstacle = service.overview().against(service.name, record, former, None);
+        let why = obstacle.map_or_else(|| "other services were waiting for that host".to_owned(), |(_, words)| words);
+        service.note(EventName::AvoidsHost, format!("cannot restart on {}: {why}", service.place(former)), cause);
     }
 }
 

@@ -39,7 +39,11 @@ impl ManagedService<'_> {
         let (place, policy) = (self.place(owner), self.context.policy(self.name).cloned().unwrap_or_default());
         self.count_crash();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
+        self.note(
+            EventName::RecoveryDecided,
+            decision.words(&policy, &place, self.context.has(Rule::RecoveriesAreExplained)),
+            Cause::Before,
+        );
         let then = match decision {
             Decision::Restart(_) if restarted => {
                 // The report may arrive twice, and counts once.

@@ -15,7 +15,7 @@ use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, ServiceName, Timestamp};
+use belay_proto::{Code, NodeId, Rule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,7 +139,11 @@ impl ManagedService<'_> {
         self.count_crash();
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(EventName::RecoveryDecided, decision.words(&policy, &place), Cause::Before);
+        self.note(
+            EventName::RecoveryDecided,
+            decision.words(&policy, &place, self.context.has(Rule::RecoveriesAreExplained)),
+            Cause::Before,
+        );
         self.begin_stop(match decision {
             Decision::Restart(_) => AfterStop::Start { prefer: Some(owner), avoid: None },
             Decision::RelocateExceeded | Decision::Relocate => AfterStop::Start { prefer: None, avoid: Some(owner) },
