@@ -14,11 +14,14 @@ use belay_system::program::{Naming, Program, Skip, in_folders};
 use belay_system::secrets::Secrets;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 /// For `before` and `after`.
 const ENDS_WITHIN: Duration = Duration::from_secs(1800);
+/// An update restarts `belayd` and corosync.
+const REPORTS_FOR: Duration = Duration::from_secs(600);
+const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const JOURNAL: &str = "see there: journalctl -u belay-patch";
 
 /// The last order, and why it has failed.
@@ -51,8 +54,16 @@ pub(super) fn run(socket: &Path, folders: &[PathBuf], console: &mut Console) -> 
             }
         };
         let report = ClusterRequest::ReportPatch { order, failure };
-        if let Err(error) = granted(socket, report.into(), "report", Some((ANSWERS_WITHIN, "no answer")), console) {
+        let began = Instant::now();
+        while let Err(error) =
+            granted(socket, report.clone().into(), "report", Some((ANSWERS_WITHIN, "no answer")), console)
+        {
             console.print_error(&format!("The report waits for belayd: {error}"));
+            // A paused run does not repeat its order, and cannot give this host back without the result of the update.
+            if order.task != PatchTask::Update || began.elapsed() >= REPORTS_FOR {
+                break;
+            }
+            std::thread::sleep(REPORT_AGAIN_AFTER);
         }
     }
     Ok(0)

@@ -33,7 +33,10 @@ impl Sim {
     /// The daemon has started the unit, or its program has ended.
     pub(crate) fn patch_unit_runs(&mut self, host: NodeId) {
         let order = self.daemon(host).and_then(|daemon| daemon.node.status(self.now_of(host)).patch?.order);
-        let Some((order, key)) = order.zip(self.hosts.get(&host).map(|h| (host, h.boots))) else { return };
+        let Some(key) = self.hosts.get(&host).map(|h| (host, h.boots)) else { return };
+        // The unit reports the end of its program even if the status no longer shows the order, as in a pause.
+        let ended = self.patching.units.get(&key).filter(|unit| unit.ends == self.now).map(|unit| unit.order);
+        let Some(order) = order.or(ended) else { return };
         match self.patching.units.get(&key) {
             Some(unit) if unit.ends > self.now => {}
             Some(unit) if unit.order == order => {
