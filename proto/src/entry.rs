@@ -5,6 +5,7 @@
 //! each member derives the work from the state.
 
 mod fencing;
+mod gone;
 mod protocols;
 
 use crate::check::Found;
@@ -25,9 +26,9 @@ use crate::protocol::{Protocol, Software};
 pub use crate::request::{ClusterRequest, NodeMode, Request, ServiceRequest};
 use crate::ring::{RingId, RoundId};
 use crate::since::{Since, known_items_if_any};
-use crate::table::table;
 use crate::time::{Span, Timestamp};
 pub use fencing::{DeviceProblem, FenceOutcome, Presence, SignOfLife};
+pub use gone::GoneReason;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -573,39 +574,6 @@ pub enum Seen {
     LinkIsBack,
     /// Something has happened to a lock on one of its disks. The epoch does not matter.
     DiskLock(LockNews),
-}
-
-table! {
-    /// Why a domain's process ended.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(rename_all = "snake_case")]
-    pub enum GoneReason {
-        /// The process was killed, crashed, or was destroyed from outside.
-        Died => "its process died",
-        /// The guest powered off.
-        GuestShutdown => "the guest powered itself off",
-        /// The domain was missing from a list, and no event gave a reason.
-        Missing => "it was found not running",
-        /// An administrator saved it, with `virsh managedsave` or `virsh save`.
-        Saved => "it was saved with virsh",
-        /// It was migrated away. The cluster looks for the domain on the other hosts before it starts anything.
-        Migrated => "it left this host by a migration",
-        /// Its process died while its guest stood still for a migration. The guest may run at the target.
-        Interrupted => "its process died during a migration",
-        /// Its process lives, but its guest stands still since a migration that libvirt has given up. The guest may run at the
-        /// target.
-        Halted => "its guest stands still since a migration that was not ended",
-    }
-    /// The reason as a phrase for the history.
-    pub fn words(self) -> &'static str;
-}
-
-impl GoneReason {
-    /// Whether a migration may have brought it to another host.
-    #[must_use]
-    pub fn may_run_elsewhere(self) -> bool {
-        matches!(self, Self::Migrated | Self::Interrupted | Self::Halted)
-    }
 }
 
 #[cfg(test)]
