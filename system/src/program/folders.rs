@@ -8,20 +8,9 @@ use std::path::PathBuf;
 /// Editors and package managers leave copies with these marks in their names.
 const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".dpkg-", ".rpm", ".ucf-"];
 /// A name with one of these endings is certainly such a copy.
-const ENDINGS: [&str; 12] = [
-    "~",
-    ".bak",
-    ".orig",
-    ".dpkg-old",
-    ".dpkg-dist",
-    ".dpkg-new",
-    ".rpmnew",
-    ".rpmsave",
-    ".rpmorig",
-    ".ucf-old",
-    ".ucf-dist",
-    ".ucf-new",
-];
+const ENDINGS: [&str; 7] = ["~", ".bak", ".dpkg-old", ".dpkg-dist", ".dpkg-new", ".rpmnew", ".rpmsave"];
+/// So is one with these, but released versions run such a hook, and it may be the one that sends the alarms.
+const RARE_ENDINGS: [&str; 5] = [".orig", ".rpmorig", ".ucf-old", ".ucf-dist", ".ucf-new"];
 const PATCH_STEPS: [&str; 5] = ["ready", "before", "update", "after", "fenceable"];
 
 /// Which names the programs of a folder may have.
@@ -99,7 +88,8 @@ pub fn in_folders(folders: &[PathBuf], naming: Naming) -> Listing {
 }
 
 fn wrong_name(name: &str, naming: Naming) -> Option<Skip> {
-    if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
+    let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
+    if has_ending(&ENDINGS) || naming != Naming::Hooks && has_ending(&RARE_ENDINGS) {
         return Some(Skip::Copy);
     }
     match naming {
@@ -129,7 +119,8 @@ mod tests {
             (Naming::PatchSteps, "hosts.txt", 0o644, false, None),
             (Naming::Any, "raid", 0o644, false, Some(Skip::NotExecutable)),
             (Naming::Any, ".raid", 0o755, false, None),
-            (Naming::Hooks, "mail.orig", 0o755, false, Some(Skip::Copy)),
+            (Naming::Hooks, "mail.bak", 0o755, false, Some(Skip::Copy)),
+            (Naming::Hooks, "mail.orig", 0o755, true, None),
             (Naming::Hooks, "mail.bakery", 0o755, true, None),
         ] {
             let folder = tempfile::tempdir().unwrap();
