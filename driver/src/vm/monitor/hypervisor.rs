@@ -61,7 +61,7 @@ pub(super) struct Hypervisor {
     wanted: bool,
     not_before: Moment,
     backoff: Backoff,
-    /// The domains whose processes were seen in the present outage, and how many lists in a row have missed each since.
+    /// The domains whose processes were seen before or in this outage, and how many lists in a row have missed each since.
     pub(super) processes: BTreeMap<String, u8>,
     /// Set if the cluster knows of the present outage: the processes that it knows of.
     pub(super) announced: Option<Vec<String>>,
@@ -137,6 +137,11 @@ impl Hypervisor {
 
     /// The hypervisor stopped answering.
     pub(super) fn lost(&mut self, now: Moment, reason: String) {
+        if self.outage.is_none() {
+            // An agent that lists nothing says nothing about the guests. If they counted as gone, the host could be fenced with them.
+            let running = self.domains.iter().filter(|(_, known)| known.running);
+            self.processes = running.map(|(name, _)| (name.clone(), 0)).collect();
+        }
         self.outage.get_or_insert(Outage { since: now, reason, reported: false });
         // A domain may come and go without an event.
         self.domains.values_mut().for_each(|known| known.received = None);

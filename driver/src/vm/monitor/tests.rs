@@ -277,7 +277,8 @@ fn an_incomplete_or_failed_list_does_not_make_a_domain_look_gone() {
         }
     }
     // The incomplete list comes first, so it begins the outage and gives the reason.
-    let expected = ["1 Unknown { reason: \"libvirt does not answer\" }", "unresponsive, []: libvirt does not answer"];
+    let expected =
+        ["1 Unknown { reason: \"libvirt does not answer\" }", "unresponsive, [\"web1\"]: libvirt does not answer"];
     assert_eq!(host.reports(), expected, "one report of each, and no other");
 }
 
