@@ -178,7 +178,9 @@ impl State {
             What::DisksInUse { vm, claims } => self.services.note_disks_in_use(entry.from, vm, claims),
             What::Uuids { vms } => renamed::note_uuids(&mut self.services, &self.definitions, entry.from, vms),
             What::Health(report) => {
-                self.membership.note_health(entry.from, report, |network| self.services.networks().is_used(network));
+                self.membership.note_health(self.context.time, entry.from, report, |network| {
+                    self.services.networks().is_used(network)
+                });
             }
             What::Networks(domains) => self.services.note_networks(entry.from, domains),
             What::TapPutBack(tap) => membership::health::note_tap(&mut self.context, entry.from, tap),

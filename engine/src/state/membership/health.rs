@@ -260,11 +260,16 @@ impl Membership {
     /// A member says what it sees. `is_used` tells the networks that VMs still have.
     pub(in crate::state) fn note_health(
         &mut self,
+        now: Timestamp,
         node: NodeId,
         report: &Arc<HealthReport>,
         is_used: impl Fn(&Network) -> bool,
     ) {
         let Some(record) = self.nodes.get_mut(&node).filter(|record| record.in_view()) else { return };
+        if record.health.report.libvirt_unit.is_some() && report.libvirt_unit.is_none() {
+            // An administrator has just started libvirt, which gets its whole timeout before Belay restarts it.
+            record.silent_since = record.silent_since.and(Some(now));
+        }
         let health = &mut record.health;
         for seen in &report.networks {
             let probes = [
