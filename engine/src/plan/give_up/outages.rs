@@ -130,7 +130,13 @@ impl<'a> WithoutHost<'a> {
         let wanted = Wanted { owner: None, suspects: none, tried: none, ..record.wanted(service, policy) };
         // A service that only waits for an answer of the broken host has its place already.
         let has_room = |id: NodeId| record.phase.owner() == Some(id) || self.input.obstacle(&wanted, id).is_none();
-        self.members.iter().copied().filter(|id| has_room(*id) && overview.lacks(service, *id).is_none()).collect()
+        // A program on the broken host ends with it.
+        let is_held = |id: NodeId| record.tree.held_by_programs.iter().any(|other| ![id, self.host].contains(other));
+        self.members
+            .iter()
+            .copied()
+            .filter(|id| has_room(*id) && !is_held(*id) && overview.lacks(service, *id).is_none())
+            .collect()
     }
 
     /// Another host must have been able to read the VM's disks for all of `storage_timeout`. After an outage of the storage server,

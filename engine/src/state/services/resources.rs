@@ -3,7 +3,7 @@
 //! ```text
 //!   a resource fails ─┬─ its host restarts its subtree, or leaves it stopped ──► the service stays started
 //!                     └─ otherwise: the service is stopped ─┬─► what its recovery policy said at the failure
-//!                                                           └─► the stop fails ──► failed (`plan/failed_stops.rs`)
+//!                                                           └─► the stop fails ──► failed (`plan/give_up/`)
 //! ```
 //!
 //! What must never happen here: a service starts while another host has its address or has mounted its device.

@@ -12,7 +12,7 @@ use belay_proto::entry::WorkOutcome;
 use belay_proto::{NodeId, Rule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// The first pause. It is over before an empty host gives up (`plan/failed_stops.rs`).
+/// The first pause. It is over before an empty host gives up (`plan/give_up/`).
 const AGAIN_AFTER: Span = Span::seconds(2);
 
 /// The attempts to stop a failed service. By default one is due.
