@@ -384,16 +384,17 @@ impl Sim {
     /// A committed entry is never replaced (S4, S5). An entry that is not committed may be: a member that was cut off
     /// may have received its own last messages without the others'.
     pub(crate) fn committed(&mut self, host: NodeId) {
-        if self.decides_alone(host) {
-            self.facts.were_apart |= self.daemon(host).is_some_and(|it| it.node.quorate());
-            return;
-        }
+        let is_alone = self.decides_alone(host);
+        self.facts.were_apart |= is_alone && self.daemon(host).is_some_and(|it| it.node.quorate());
         let Some(daemon) = self.daemon_mut(host) else { return };
         let committed = daemon.node.committed();
         if committed <= daemon.committed {
             return;
         }
         daemon.committed = committed;
+        if is_alone {
+            return;
+        }
         let term = daemon.node.state().term();
         let chain = daemon.chains.get(&committed).copied();
         daemon.chains.retain(|index, _| *index >= committed);
