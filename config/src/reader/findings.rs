@@ -22,6 +22,8 @@ pub(super) struct Findings<'s> {
     pub(super) protocol: Protocol,
     /// Within [`Self::of_service`]: the service, and its first error.
     service: Option<(ServiceName, Option<String>)>,
+    /// Set while an attribute is read that released versions ignore, so that its errors become [mistakes](Self::mistake).
+    pub(super) is_lenient: bool,
     /// The places and messages of the findings about services. A definition is read once for each `ref`.
     reported: BTreeSet<(usize, String)>,
 }
@@ -56,6 +58,7 @@ impl<'s> Findings<'s> {
             counts,
             protocol: Protocol::FIRST,
             service: None,
+            is_lenient: false,
             reported: BTreeSet::new(),
         }
     }
@@ -84,6 +87,9 @@ impl<'s> Findings<'s> {
             let named = format!("{name} cannot start: {message}");
             flaw.get_or_insert(message);
             return self.mistake(at, named);
+        }
+        if self.is_lenient {
+            return self.mistake(at, message);
         }
         self.errors += 1;
         self.push(Severity::Error, at, message)

@@ -131,8 +131,14 @@ impl<'a, 'f, 's> Values<'a, 'f, 's> {
     }
 }
 
+/// Released versions accept any value for these attributes. All members must agree on whether a file is valid (S4).
+const IGNORED_BY_RELEASES: [(&str, &str); 2] = [("fence_daemon", "quorum_grace"), ("vm", "self_fence")];
+
 impl Settings for Values<'_, '_, '_> {
     fn setting<T: Setting>(&mut self, name: &str) -> Option<T> {
-        self.get(name)
+        self.findings.is_lenient = IGNORED_BY_RELEASES.contains(&(self.element.tag_name().name(), name));
+        let value = self.get(name);
+        self.findings.is_lenient = false;
+        value
     }
 }

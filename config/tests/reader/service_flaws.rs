@@ -249,10 +249,10 @@ proptest! {
 }
 
 #[test]
-fn a_mount_inside_that_of_another_service_is_a_mistake_if_the_two_can_meet() {
+fn a_mount_inside_that_of_another_service_gets_a_warning_if_the_two_can_meet() {
     let outer = "<service name='a'><fs name='a' device='/dev/a' mountpoint='/srv/a'/></service>";
     for (attributes, point, is_mistake) in [
-        ("", "/srv/a/b", Some(true)),
+        ("", "/srv/a/b", Some(false)),
         ("depend='service:a'", "/srv/a/b/c", Some(false)),
         ("exclusive='1'", "/srv/a/b", None),
         ("", "/srv/ab", None),
@@ -263,5 +263,14 @@ fn a_mount_inside_that_of_another_service_is_a_mistake_if_the_two_can_meet() {
             let found = read("f", &text).diagnostics.into_iter().find(|it| it.message.contains("inside /srv/a of"));
             assert_eq!((found.map(|it| it.mistake), tree_of(&model(&text), "s").flaw), (is_mistake, None), "{text}");
         }
+    }
+}
+
+#[test]
+fn a_bad_value_that_released_versions_ignore_keeps_the_file_valid() {
+    let grace = with_rm("").replace("</cluster>", "<fence_daemon quorum_grace='soon'/></cluster>");
+    for (name, text) in [("self_fence", with_rm("<vm name='a' self_fence='maybe'/>")), ("quorum_grace", grace)] {
+        model(&text);
+        assert!(read("f", &text).diagnostics.iter().any(|it| it.mistake && it.message.contains(name)), "{name}");
     }
 }

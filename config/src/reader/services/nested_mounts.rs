@@ -1,7 +1,7 @@
 //! Finds a service that mounts a file system inside that of another service.
 //!
 //! While both run on one host, the outer one cannot be unmounted, and a stop that fails may get the host fenced. Released versions
-//! accept such a file, so this refuses only the change that brings it, and is no flaw of either service.
+//! accept such a file, so this is only a warning.
 
 use crate::model::{FailoverDomain, Policy, Service};
 use crate::reader::findings::Findings;
@@ -36,16 +36,10 @@ pub(in crate::reader) fn check(
             for (other, _) in others.iter().take(MOST_COMPARED).filter(|it| can_meet(domains, &service.policy, it.1)) {
                 let text = format!("{name} mounts {} inside {} of {other}", inner.display(), outer.display());
                 let needed = std::iter::successors(Some(name), |it| services.get(*it)?.policy.depend.as_ref());
-                let finding = if needed.take(MOST_COMPARED).any(|it| it == *other) {
-                    // `disable`, `stop` and a shutdown stop dependants first, but a move or a recovery does not.
-                    findings.warning(
-                        xml::tag(*element),
-                        format!("{text}, which cannot move or restart while both run on one host"),
-                    )
-                } else {
-                    findings
-                        .mistake(xml::tag(*element), format!("{text}, which cannot stop while both run on one host"))
-                };
+                // `disable`, `stop` and a shutdown stop dependants first, but a move or a recovery does not.
+                let verb = if needed.take(MOST_COMPARED).any(|it| it == *other) { "move or restart" } else { "stop" };
+                let finding = findings
+                    .warning(xml::tag(*element), format!("{text}, which cannot {verb} while both run on one host"));
                 finding.help("use separate mount points, join the services, or give them restricted failover domains without a common host");
             }
         }
