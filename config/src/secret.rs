@@ -6,7 +6,7 @@
 
 use crate::suggest::nearest;
 pub use belay_proto::secret::is_secret;
-use belay_proto::secret::{doubtful_in_command, in_command, in_options, in_uris, is_name, replace, uri_passwords};
+use belay_proto::secret::{in_command, in_options, in_uris, is_name, replace, uri_passwords};
 use roxmltree::{Attribute, Node};
 use std::fmt;
 use std::ops::Range;
@@ -165,7 +165,7 @@ fn hidden_arguments(value: &str, purpose: Purpose) -> Option<Range<usize>> {
     let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
     let Some(command) = unquoted else { return Some(0..value.len()) };
     let plain = command.replace("&quot;", "\"").replace("&apos;", "'");
-    if purpose == Purpose::Listing && in_command(&plain).is_empty() && doubtful_in_command(&plain).is_empty() {
+    if purpose == Purpose::Listing && in_command(&plain).is_empty() {
         return None;
     }
     let after_name = command.trim_start_matches(|c| is_name(c) || c == '/');
@@ -323,6 +323,7 @@ mod tests {
             ("mysqladmin -p&quot;sesame&quot; ping", "mysqladmin ********", "mysqladmin ********"),
             ("DBPASSWORD=sesame; check", "DBPASSWORD=********", "DBPASSWORD=********"),
             ("ping -c1 db", "ping ********", "ping -c1 db"),
+            ("pg_isready -h database1", "pg_isready ********", "pg_isready -h database1"),
             ("/bin/check", "/bin/check", "/bin/check"),
         ] {
             assert_eq!([mask_evenly(&vm(command)), mask_passwords(&vm(command))], [vm(in_diff), vm(listed)]);

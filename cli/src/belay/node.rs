@@ -20,6 +20,7 @@ use belay_config::model::{Device, Method, Node};
 use belay_proto::ClusterRequest;
 use belay_proto::control::{MemberState, MemberStatus};
 use clap::Subcommand;
+use std::io::IsTerminal;
 use std::path::Path;
 
 /// List, add, change and remove hosts
@@ -112,6 +113,7 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
         NodeCommand::Remove { name, how } => {
             if !how.approval.yes
                 && !how.approval.dry_run
+                && std::io::stdin().is_terminal()
                 && let Some(host) = old.cluster.node_named(&name)
                 && !may_release_services(socket, host, console)?
             {

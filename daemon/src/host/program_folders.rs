@@ -4,6 +4,8 @@ use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;
 use belay_system::program::{Naming, Skip, in_folders};
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
 const FOLDERS: [(&str, Naming); 4] = [
@@ -23,9 +25,19 @@ pub(super) fn below(etc: &Path) -> Vec<Finding> {
     let mut found = Vec::new();
     for (folder, naming) in FOLDERS {
         let mut listing = in_folders(&[etc.join(folder)], naming);
-        listing.skipped.retain(|_, (_, skip)| *skip != Skip::Copy);
+        listing.skipped.retain(|_, (path, skip)| match skip {
+            Skip::Copy => false,
+            // A finding changes the exit status of `belay doctor`, which the settings of a program must not do.
+            Skip::NotExecutable => naming == Naming::PatchSteps || is_script(path),
+            Skip::Mark(_) | Skip::NoStep => true,
+        });
         let texts = listing.warnings().take(MOST_OF_A_FOLDER);
         found.extend(texts.map(|text| Finding::new(FindingKind::SkippedProgram, clean(&text))));
     }
     found
+}
+
+fn is_script(path: &Path) -> bool {
+    let mut start = [0; 2];
+    File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok() && start == *b"#!"
 }

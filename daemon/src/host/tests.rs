@@ -78,7 +78,9 @@ fn a_program_that_is_not_executable_is_found_in_each_folder() {
     for folder in ["cluster/patch.d", "cluster/health.d", "cluster/fenced.d", "belay/hooks.d"] {
         let path = etc.path().join(folder);
         std::fs::create_dir_all(&path).unwrap();
-        std::fs::File::create(path.join("ready-db")).unwrap();
+        std::fs::write(path.join("ready-db"), "#!/bin/sh").unwrap();
+        std::fs::write(path.join("db.conf"), "port=1").unwrap();
+        assert!(program_folders::below(etc.path()).iter().all(|it| !it.text.contains("db.conf")), "{folder}");
         let expected = format!("{folder}/ready-db is not run");
         assert!(program_folders::below(etc.path()).iter().any(|it| it.text.contains(&expected)), "{folder}");
     }

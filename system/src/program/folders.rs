@@ -40,7 +40,7 @@ pub enum Skip {
 /// The files of some folders, by name.
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// Those to run. A broken link is among them, so that its failure is seen.
+    /// Those to run. Except in `hooks.d`, a broken link is among them, so that its failure is seen.
     pub programs: BTreeMap<String, PathBuf>,
     /// Those that an administrator may expect to run.
     pub skipped: BTreeMap<String, (PathBuf, Skip)>,
@@ -75,7 +75,7 @@ pub fn in_folders(folders: &[PathBuf], naming: Naming) -> Listing {
         if name.starts_with('.') || file.as_ref().is_some_and(|it| !it.is_file()) {
             continue;
         }
-        let is_executable = file.is_none_or(|it| it.mode() & 0o111 != 0);
+        let is_executable = file.map_or(naming != Naming::Hooks, |it| it.mode() & 0o111 != 0);
         match (wrong_name(&name, naming), is_executable) {
             (None, true) => drop(listing.programs.insert(name, path)),
             // Libraries, notes and data are not meant to run.
