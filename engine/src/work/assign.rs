@@ -48,6 +48,8 @@ impl State {
         let migrations = Migrations::of(self.overview(), me);
         changed |= migrations != assignments.migrations;
         assignments.migrations = migrations;
+        let withdraws_stops = self.overview().context.has(belay_proto::Rule::StopsNeedLibvirt);
+        changed |= std::mem::replace(&mut assignments.withdraws_stops, withdraws_stops) != withdraws_stops;
         changed |= assign_unprotected(self, me, assignments);
         changed |= addresses::assign(self.overview(), committed, assignments);
         changed |= order_check(self, me, &mut assignments.check);

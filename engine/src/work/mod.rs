@@ -263,6 +263,8 @@ pub struct Assignments {
     pub inventory_wanted: Option<u64>,
     /// Whether the state knows the sizes that this host reported. If not, the host must report them again.
     pub facts_known: bool,
+    /// Whether the cluster can withdraw a stop that has not reached libvirt. Otherwise the host keeps trying.
+    pub withdraws_stops: bool,
     /// Whether a majority has all definitions on disk. Before that, no host may drop one from libvirt.
     pub definitions_settled: bool,
     /// The domains on this host that have the name of no VM, as the cluster knows them.

@@ -147,7 +147,10 @@ impl Stop {
             (_, Presence::Absent) => return Some(self.stopped(WorkOutcome::NothingToStop)),
             // A host that is shutting down keeps trying, because the guest would otherwise be killed.
             (Goal::ShutDown, _)
-                if !self.may_be_delivered && spent >= TOTAL_LIMIT_MIN && context.shuts_down_since.is_none() =>
+                if context.assignments.withdraws_stops
+                    && !self.may_be_delivered
+                    && spent >= TOTAL_LIMIT_MIN
+                    && context.shuts_down_since.is_none() =>
             {
                 return Some((Some(WorkOutcome::StopNotDelivered { reason: fault.to_owned() }), None));
             }
