@@ -76,7 +76,9 @@ fn ping_one(cluster: &Cluster, host: &Node) -> Ping {
 /// Prints what the power switches of the hosts say. Returns whether each host has a fence method whose switches all say "off".
 pub(crate) fn read_devices(cluster: &Cluster, hosts: &[&Node], console: &mut Console) -> Result<bool, Failure> {
     // A device may allow only one session, so each has one thread, which asks it about one host after the other.
-    let devices = Vec::from_iter(cluster.fence_devices.values().filter(|device| device.known().has_status));
+    let devices = Vec::from_iter(
+        cluster.fence_devices.values().filter(|device| device.known().has_status && !device.known().unconfirmed),
+    );
     let readings = side_by_side(&devices, |device| {
         let began = Instant::now();
         let all = hosts.iter().flat_map(|host| switches(cluster, host).map(move |used| (*host, used)));

@@ -80,7 +80,8 @@ fn ask_for_power(agent: &str, arguments: &[(String, String)], within: Duration) 
     let output = program.in_foreground().run().map_err(|error| error.to_string())?;
     match output.status.code() {
         Some(0) => Ok(true),
-        Some(2) => Ok(false),
+        // Some agents also exit with 2 for bad arguments.
+        Some(2) if !output.stderr.contains("Failed:") => Ok(false),
         _ => {
             let said = output.stderr;
             let last = said.lines().rev().find(|line| !line.trim().is_empty());
