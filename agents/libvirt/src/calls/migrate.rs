@@ -11,6 +11,7 @@ use crate::link::keep_alive;
 use crate::native::{self, Job};
 use crate::threads::lock;
 use crate::uplink::Uplink;
+use belay_config::definition::Drive;
 use belay_config::definition::{VmDefinition, with_accepted_firmware};
 use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::local_state::Carried;
@@ -104,8 +105,10 @@ pub(super) fn migrate(
     }
     let Ok(Ok(())) = result else {
         context.domains.migrating(&active.uuid, false);
-        // libvirt refuses to migrate during a block job, and has no error number of its own for that.
-        if matches!(&result, Ok(Err(error)) if error.message().contains("active block job")) {
+        // libvirt refuses to migrate during a block job. It has no error number of its own for that, and translates the message.
+        if matches!(&result, Ok(Err(error)) if error.code() == virt::error::ErrorNumber::OperationInvalid.into())
+            && has_block_job(&session, &active.domain)
+        {
             return Ok(Answer::Busy(ForeignJob::BlockJob));
         }
         // A job may have begun while the target was being prepared.
@@ -260,6 +263,11 @@ pub(super) fn abort_foreign_job(context: &Context, open_call: &Arc<OpenCall>, na
     let active = session.running(name, ", so there is no job to abort")?;
     session.ask("aborting the job", |_| native::abort_job(&active.domain))?;
     Ok(Answer::Cancelled)
+}
+
+fn has_block_job(session: &Session<'_>, domain: &Domain) -> bool {
+    let on_any_disk = |xml: String| Drive::all(&xml).iter().any(|disk| native::has_block_job(domain, &disk.target));
+    session.ask("looking for a block job", |_| domain.xml_desc(0).map(on_any_disk)).unwrap_or(false)
 }
 
 fn foreign_job(session: &Session<'_>, domain: &Domain) -> Result<Option<ForeignJob>, Fault> {

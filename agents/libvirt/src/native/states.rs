@@ -247,6 +247,10 @@ pub(crate) fn running_job(domain: &Domain) -> Result<Option<Job>, Error> {
     unsafe {
         if virt_sys::virDomainGetJobStats(domain.as_ptr(), &raw mut kind, &raw mut params, &raw mut count, 0) < 0 {
             let error = Error::last_error();
+            // An internal snapshot admits no queries. The message names the call that holds the domain, in every language.
+            if error.code() == ErrorNumber::OperationTimeout.into() && error.message().contains("Snapshot") {
+                return Ok(Some(Job::Foreign(ForeignJob::Snapshot)));
+            }
             // The domain has ended, or its driver knows no jobs.
             let has_none =
                 [ErrorNumber::OperationInvalid, ErrorNumber::NoDomain, ErrorNumber::NoSupport].map(Into::into);
@@ -262,6 +266,14 @@ pub(crate) fn running_job(domain: &Domain) -> Result<Option<Job>, Error> {
         Ok(virt_sys::VIR_DOMAIN_JOB_OPERATION_SNAPSHOT) => Job::Foreign(ForeignJob::Snapshot),
         _ => Job::Foreign(ForeignJob::Other),
     }))
+}
+
+/// Whether a block job, such as a copy or a commit, is running on this disk (`vda`).
+pub(crate) fn has_block_job(domain: &Domain, disk: &str) -> bool {
+    let Ok(disk) = std::ffi::CString::new(disk) else { return false };
+    let mut info = std::mem::MaybeUninit::uninit();
+    // SAFETY: the domain and the name outlive the call, and libvirt only writes to `info`.
+    unsafe { virt_sys::virDomainGetBlockJobInfo(domain.as_ptr(), disk.as_ptr(), info.as_mut_ptr(), 0) > 0 }
 }
 
 /// Aborts the running job of a domain, such as a migration.
