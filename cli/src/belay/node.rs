@@ -68,6 +68,7 @@ Examples:
     #[command(after_help = "\
 Belay forgets the host's crashes, and VMs return at once. What is still wrong
 with its networks or its hardware does not count until it has ended or got worse.
+If its watchdog has failed to reset it, Belay relies on that watchdog again.
 
 Example:
   belay node trust node2      after its repair")]

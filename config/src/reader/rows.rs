@@ -150,11 +150,11 @@ rows! { FenceDaemon {
     "survivor" new: Text;
     /// How long the other host waits before it fences the survivor.
     "survivor_delay" new: Duration => survivor_delay = Span::seconds(5);
-    /// How long [storage may hang](storage-failover.md#storage-that-hangs-on-one-host) on one host only, until that host gives
-    /// its VMs up. 0 means for ever.
+    /// How long [storage may hang](storage-failover.md#storage-that-hangs-on-one-host) on one host only, until Belay considers
+    /// fencing that host. 0 means for ever.
     "storage_timeout" new: Duration => storage_timeout = Span::seconds(60);
-    /// How long a VM may wait for a host whose [libvirt does not answer](failover.md#libvirt-does-not-answer), until Belay fences
-    /// that host. After half of this time, Belay restarts libvirt. With 0 it does neither.
+    /// How long a VM may wait for a host whose [libvirt does not answer](failover.md#libvirt-does-not-answer), until Belay considers
+    /// fencing that host. After half of this time, Belay restarts libvirt. With 0 it does neither.
     "hypervisor_timeout" new: Duration => hypervisor_timeout = Span::seconds(300);
     /// How long a host that is [cut off from its storage](fence-devices.md#storage-switches) stays so, until it restarts itself. 0 means for ever.
     "cut_off_timeout" new: Duration => cut_off_timeout = Span::seconds(300);
@@ -226,7 +226,7 @@ rows! { Placement {
     /// elsewhere. `stop`: it is shut down and starts elsewhere. `return`: it is shut down and starts there again after the reboot.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;
     /// How long the VMs of a host that [shuts down](reboots.md) may take to leave it. Belay cancels a slow migration early
-    /// enough to shut its guest down.
+    /// enough to shut its guest down. It also limits the evacuation of [a host that is to be fenced](fencing.md#a-host-that-still-answers).
     "shutdown_timeout" new: Duration => shutdown_timeout = Span::seconds(300);
     /// How long a VM with `return` waits for its host before it starts elsewhere.
     "return_timeout" new: Duration => return_timeout = Span::seconds(600);

@@ -97,7 +97,7 @@ pub(super) fn waits(
             }
         }
         _ => {
-            // Starting libvirt is all that it takes to shut this guest down cleanly.
+            // The guest still works, and can be shut down cleanly once an administrator has started or repaired libvirt.
             let is_stopped = node.health.report.libvirt_unit.is_some();
             let may_be_killed =
                 !has_process || !is_stopped && overview.context.policy(name).is_some_and(|policy| !policy.no_kill);

@@ -57,7 +57,7 @@ fn start_advice(InactiveUnit { name, state }: &InactiveUnit) -> String {
     let name = clean(name);
     let (state, first) = match state {
         InactiveState::Stopped => ("is stopped", String::new()),
-        InactiveState::Masked => ("is masked", format!("systemctl unmask {name} && ")),
+        InactiveState::Masked => ("is masked", format!("systemctl unmask {name} (and its sockets), then ")),
         InactiveState::Failed => ("has failed", format!("journalctl -u {name}, then ")),
     };
     format!("{name} {state}, and Belay does not start it. Run there: {first}systemctl start {name}")

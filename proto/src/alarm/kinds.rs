@@ -101,7 +101,7 @@ Urgent {
         "Belay did not put it there, and [does not remove it](services.md#what-belay-did-not-start). Until you do, the service \
          starts nowhere. If the service runs, two hosts may write to one file system: unmount it now."
     ProgramUnmanaged "program-unmanaged" "A program of a service runs on a host without that service" ["belay service check"]
-        "A boot, a package or logrotate has started it, so it may run twice. Stop it there; \
+        "A boot, a package or logrotate has started it, so the service starts on no other host. Stop it there; \
          [Belay does not](services.md#what-belay-did-not-start). If nothing runs, correct the `status` of the script."
 }
 Vm {
@@ -202,7 +202,8 @@ Host {
          cluster has less room and fewer votes. [Switch it on](fencing.md#switch-a-host-on). If it is to stay off, \
          `belay maintenance node2` ends the alarm."
     FenceMethodWrong "fence-method-wrong" "Belay does not use a fence method" ["belay fence test HOST"]
-        "The method belongs to another machine, or to none. [Correct it](fence-devices.md#wrong-cables), then test it."
+        "The method belongs to another machine, or has left its host running. [Correct it](fence-devices.md#wrong-cables), then \
+         test it. If the alarm names the watchdog, see [a watchdog that has failed](watchdog.md#a-watchdog-that-has-failed)."
     FencingUnproven "fencing-unproven" "A fence agent cannot prove that its host is off" []
         "[Such an agent](fence-devices.md#agents-that-prove-nothing) reports success even if the host keeps running. Use the watchdog or a \
          power switch, or accept the risk with `unproven_fencing`."
@@ -210,18 +211,18 @@ Host {
         "Correct the device before the host fails: its address, password or cable, or \
          [an outlet that two hosts have](fence-devices.md#two-hosts-one-outlet). `belay why node2` has the output of the fence agent."
     HypervisorSilent "hypervisor-silent" "The hypervisor of a host does not answer" ["HOST: systemctl restart libvirtd"]
-        "libvirt hangs there, so the host gets no VMs. The guests run on through a restart of `libvirtd` (on RHEL `virtqemud`). \
-         Belay [tries that, and may fence the host](failover.md#libvirt-does-not-answer)."
+        "libvirt hangs or is stopped there, so the host gets no VMs. The guests run on through a restart of `libvirtd` (on RHEL `virtqemud`). \
+         If it hangs, Belay [tries that, and may fence the host](failover.md#libvirt-does-not-answer)."
     ResourceAgentSilent "resource-agent-silent" "The resource agent of a host does not answer, or cannot check"
         ["HOST: systemctl restart belay-resources.socket"]
-        "The services there run on, but Belay notices no failure of them. A stop fails after a minute, and \
+        "The services there run on, but Belay notices no failure of them, and places no more there. A stop fails after a minute, and \
          [may cost the host](services.md#a-stop-that-fails). `journalctl -u belay-resources` there says why the agent has ended.\n\n\
          If the alarm says that the agent cannot write to `/run`, make room there: `du -x /run | sort -n`. The agent can stop no \
          program until then, and goes on by itself afterwards."
     StoreNotWritable "store-not-writable" "A host cannot write its store" []
         "`/var/lib/belay` is [full or read-only](total-loss.md#a-full-disk) there, or [its disk hangs](total-loss.md#a-disk-that-hangs)."
     StorageHangs "storage-hangs" "Storage hangs on a host" ["belay fence HOST"]
-        "It hangs or gives errors, so [its VMs have no disks](storage-failover.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
+        "It hangs or gives errors, so [VMs there may stall](storage-failover.md#storage-that-hangs-on-one-host). Repair the storage. Fencing the host helps only if another one reaches the disks."
     MigrationWaits "migration-waits" "A migration has waited an hour for a backup" ["belay why SERVICE"]
         "The VM has to move, and libvirt is [busy with another job](migrations.md#backups-and-other-jobs) on it. If the backup program \
          has died, end the job with `virsh domjobabort` on the VM's host."
