@@ -114,7 +114,6 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
         NodeCommand::Remove { name, how } => {
             if !how.approval.yes
                 && !how.approval.dry_run
-                && std::io::stdin().is_terminal()
                 && let Some(host) = old.cluster.node_named(&name)
                 && !may_release_services(socket, host, console)?
             {
@@ -152,6 +151,10 @@ fn may_release_services(socket: &Path, host: &Node, console: &mut Console) -> Re
         return Ok(true);
     }
     console.print(&format!("{} is lost and not fenced, and may still run: {}\n", host.name, at_most(10, &names)))?;
+    // A script pipes in one answer, which belongs to the question about the change.
+    if !console.terminal || !std::io::stdin().is_terminal() {
+        return Ok(true);
+    }
     ack_fence::is_confirmed(&host.name, Exceptions::default(), Confirms::ByName, console)
 }
 

@@ -135,17 +135,29 @@ fn a_change_that_one_of_two_hosts_accepts_alone_comes_with_a_warning() {
 }
 
 #[test]
-fn a_lost_host_with_services_is_removed_only_after_its_name_was_typed() {
+fn a_script_removes_a_lost_host_with_one_answer() {
     let empty = Status { services: Vec::new(), ..pair(MemberState::Lost) };
     for (status, option, typed, exit, requests) in [
-        (pair(MemberState::Lost), "", "y\ny\n", 1, 0),
-        (pair(MemberState::Lost), "", "127.0.0.2\ny\n", 0, 1),
+        (pair(MemberState::Lost), "", "n\n", 1, 0),
+        (pair(MemberState::Lost), "", "y\n", 0, 1),
         (pair(MemberState::Lost), "--yes", "", 0, 1),
         (pair(MemberState::Lost), "--dry-run", "", 0, 0),
         (empty, "", "y\n", 0, 1),
     ] {
         let world = world(status);
         let said = run_answering(world.socket(), 80, &format!("belay node remove {OTHER} {option}"), typed);
+        assert_eq!((said.status, world.daemon.submitted.lock().unwrap().len()), (exit, requests), "{said}");
+    }
+}
+
+#[test]
+fn on_a_terminal_a_lost_host_with_services_is_removed_only_after_its_name_was_typed() {
+    for (typed, exit, requests) in [("y\ny", 1, 0), ("127.0.0.2\ny", 0, 1)] {
+        let world = world(pair(MemberState::Lost));
+        let line = format!("echo '{typed}' | script -qec '\"$BELAY\" node remove {OTHER}' /dev/null");
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", &line]).env("BELAY", env!("CARGO_BIN_EXE_belay")).env("BELAY_SOCKET", world.socket());
+        let said = said(&shell.output().unwrap());
         assert_eq!((said.status, world.daemon.submitted.lock().unwrap().len()), (exit, requests), "{said}");
     }
 }
