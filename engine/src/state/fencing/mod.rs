@@ -339,7 +339,7 @@ impl Fencing {
         let (name, by, took) = (context.node_name(node), context.node_name(from), context.time.since(victim.since));
         let Some(silence) = silence else {
             let proof = if *outcome == FenceOutcome::WatchdogFired {
-                "its watchdog should have reset it"
+                "its watchdog should have reset it; if it has rebooted, start belayd there"
             } else {
                 "its device says that it is off"
             };
