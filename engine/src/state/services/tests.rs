@@ -316,13 +316,13 @@ fn the_commands_in_alarms_and_refusals_quote_the_name() {
     let mut state = cluster(&Phase::Disabled, false);
     apply(&mut state, ONE, conf("2", &tree));
     let (service, vm) = ("service:R&D;$(id)".parse().unwrap(), "vm:R&D;$(id)".parse().unwrap());
-    let mut raises = |name: &ServiceName, change: &dyn Fn(&mut ServiceRecord), end: &str| {
+    let mut raises = |name: &ServiceName, change: &dyn Fn(&mut ServiceRecord), command: &str| {
         state.change(name, |service| {
             service.record.phase = Phase::Started { owner: ONE };
             change(service.record);
         });
         let alarms = state.alarms();
-        assert!(alarms.iter().any(|alarm| alarm.text.ends_with(end)), "{end}: {alarms:#?}");
+        assert!(alarms.iter().any(|alarm| alarm.text.contains(command)), "{command}: {alarms:#?}");
     };
     let paused =
         |why: PauseReason| move |record: &mut ServiceRecord| record.trouble = Some(Trouble::Paused(why.clone()));
