@@ -218,7 +218,7 @@ impl Setup {
             let _ = writeln!(
                 text,
                 "    <fencedevice name=\"{device}\" agent=\"{}\"{}/>",
-                environment.agent,
+                if device.starts_with("sbd") { "fence_sbd" } else { &environment.agent },
                 environment.device.replace("{name}", device)
             );
         }
