@@ -54,7 +54,7 @@ pub(super) fn silent(overview: Overview<'_>) -> impl Iterator<Item = (NodeId, &N
 }
 
 /// The VMs that wait for the hypervisor of a host.
-pub(super) fn waiting<'a>(
+pub(crate) fn waiting<'a>(
     overview: Overview<'a>,
     host: NodeId,
     node: &'a NodeRecord,

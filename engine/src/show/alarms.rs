@@ -181,7 +181,7 @@ fn failure_alarm(state: &State, name: &ServiceName, record: &ServiceRecord, now:
         Failure::NotStopped { .. } if name.is_tree() => {
             let why = command(&["belay", "why", name.as_str()]);
             let outlook = super::give_up::outlook(state, *at, Fault::FailedStop, now);
-            let next = outlook.map(|it| format!(". {}", it.text)).unwrap_or_default();
+            let next = outlook.map(|it| format!(". {it}")).unwrap_or_default();
             AlarmKind::ServiceNotStopped
                 .alarm(format!("{name} could not be stopped on {place} ({why} shows what is left there){next}"))
         }

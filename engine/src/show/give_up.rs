@@ -3,23 +3,15 @@
 use crate::plan::give_up::{self, Case, Fault, NoGain};
 use crate::state::State;
 use belay_proto::text::several;
-use belay_proto::{NodeId, Rule, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, Rule, Span, Timestamp};
 use std::collections::BTreeSet;
 
 const PREVENT: &str = "To prevent that: belay disarm --for 1h --reason repair";
 
-/// What Belay is going to do about a member.
-pub(super) struct Outlook<'a> {
-    /// The services that wait because of the fault in question.
-    pub(super) waiting: BTreeSet<&'a ServiceName>,
-    pub(super) text: String,
-}
-
-/// `None` if this fault keeps no service down.
-pub(super) fn outlook(state: &State, host: NodeId, fault: Fault, now: Timestamp) -> Option<Outlook<'_>> {
+/// What Belay is going to do about a member. `None` if this fault keeps no service down.
+pub(super) fn outlook(state: &State, host: NodeId, fault: Fault, now: Timestamp) -> Option<String> {
     let case = give_up::weigh(state, host)?;
-    let waiting: BTreeSet<_> = case.outages.iter().filter(|it| it.fault == fault).map(|it| it.service).collect();
-    (!waiting.is_empty()).then(|| Outlook { waiting, text: words(state, host, &case, now) })
+    case.outages.iter().any(|it| it.fault == fault).then(|| words(state, host, &case, now))
 }
 
 fn words(state: &State, host: NodeId, case: &Case<'_>, now: Timestamp) -> String {

@@ -13,6 +13,7 @@ use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::health::{InactiveState, InactiveUnit};
 use belay_proto::text::clean;
 use belay_proto::{NodeId, Timestamp};
+use std::collections::BTreeSet;
 
 /// The members whose hypervisors do not answer, whose stores cannot be written, that are cut off from their storage, or
 /// whose software is too old.
@@ -47,10 +48,9 @@ fn silence_alarm(state: &State, id: NodeId, record: &NodeRecord, why: &str, now:
         None => "Belay waits until you have repaired libvirt there".to_owned(),
     };
     let text = format!("{}; {repair}", silence_text(&state.node_name(id), why));
-    match outlook(state, id, Fault::Libvirt, now) {
-        Some(outlook) => AlarmKind::HypervisorSilent.alarm(format!("{text}. {}", outlook.text)).of(outlook.waiting),
-        None => AlarmKind::HypervisorSilent.alarm(text),
-    }
+    let next = outlook(state, id, Fault::Libvirt, now).map(|it| format!(". {it}")).unwrap_or_default();
+    let waiting = BTreeSet::from_iter(silent_libvirt::waiting(state.overview(), id, record).map(|(name, _)| name));
+    AlarmKind::HypervisorSilent.alarm(text + &next).of(waiting)
 }
 
 fn start_advice(InactiveUnit { name, state }: &InactiveUnit) -> String {
@@ -102,7 +102,7 @@ pub(super) fn hanging_storage_alarms(state: &State, now: Timestamp) -> impl Iter
         state.overview().membership.iter().filter(|(_, record)| record.in_view() && record.hanging_storage.hangs());
     hosts.map(move |(id, NodeRecord { hanging_storage: hanging, .. })| {
         let (name, outlook) = (state.node_name(id), outlook(state, id, Fault::Storage, now));
-        let next = outlook.as_ref().map_or("Repair the storage; Belay does not fence the host for this", |it| &it.text);
+        let next = outlook.as_deref().unwrap_or("Repair the storage; Belay does not fence the host for this");
         let vms = hanging.services.keys().chain(hanging.other_files.keys());
         let mut alarm = AlarmKind::StorageHangs.alarm(format!("{}. {next}", hanging.words(&name))).on([name]).of(vms);
         if outlook.is_none() {
