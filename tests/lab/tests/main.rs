@@ -19,6 +19,7 @@ mod hosts;
 mod lab_network;
 mod migrations;
 mod new_user;
+mod ordinary_days;
 mod planned;
 mod real_cluster;
 mod real_guests;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
         fencing::tests(),
         planned::tests(),
         disks::tests(),
+        ordinary_days::tests(),
         two_hosts::tests(),
         real_guests::tests(),
         release::tests(),

@@ -75,6 +75,7 @@ const ROTATING: &[Group] = &[
     with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/"]),
     with_hosts("guests", &["tools"], &["lab/real_guests/", "lab/linux_guests/", "lab/definitions/"]),
+    with_hosts("ordinary-days", &["tools"], &["lab/ordinary_days/"]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
     with_hosts("health", &["tools"], &["lab/host_health/", "lab/hangs/", "lab/standstill/", "lab/lab_network/"]),
     with_hosts("services", &["tools"], &["lab/services/", "lab/patch/", "packaging/"]),
