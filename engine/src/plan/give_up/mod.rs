@@ -114,6 +114,14 @@ fn next_steps(state: &State, host: NodeId, case: Option<&Case<'_>>) -> Vec<Decis
             return vec![order(HostOrder::Evacuate(Some(evacuation)))];
         }
         Some(evacuation) if now < end_of(evacuation, case, outage) => return Vec::new(),
+        // Whoever has cleared the way may have repaired the host too, and the next regular stop may be minutes away.
+        Some(evacuation)
+            if evacuation.has_failed && outage.fault == Fault::FailedStop && case.in_the_way().is_empty() =>
+        {
+            let last_try = Evacuation { since: Some(now), ..Evacuation::new(service.clone(), now + LAST_STOP_WITHIN) };
+            let stop = outage.record.next_stop().map(|_| Decision::Service(service, ServiceOrder::StopAgain));
+            return stop.into_iter().chain([order(HostOrder::Evacuate(Some(last_try)))]).collect();
+        }
         Some(_) if case.in_the_way().is_empty() => {}
         Some(evacuation) if evacuation.has_failed => return Vec::new(),
         Some(_) => {
