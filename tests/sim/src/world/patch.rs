@@ -95,8 +95,10 @@ impl Sim {
         }
         let state = self.daemon(host)?.node.state();
         let done = state.patch_status(None)?.done;
-        let (name, _) = state.services().find(|(_, record)| {
-            let mut names = record.chain.iter().rev().filter_map(|event| event.name);
+        let (name, _) = state.services().find(|(name, record)| {
+            // The chain also has the events of a dependency, which the present turn may have stopped.
+            let own = record.chain.iter().filter(|event| event.service.as_ref() == Some(*name));
+            let mut names = own.rev().filter_map(|event| event.name);
             let last = names.find(|name| matches!(name, EventName::StopsForPatch | EventName::Started));
             last == Some(EventName::StopsForPatch)
                 && record.down_since.is_some()
