@@ -203,8 +203,10 @@ impl<'a> Turn<'a> {
         let (Phase::Started { .. }, Some(MoveWait::Blocked(why))) = (&record.phase, &record.moves.waits) else {
             return None;
         };
-        let has_no_host =
-            record.moves.failure.is_none() && self.has_lasted(SETTLES_WITHIN) && self.migrating().next().is_none();
+        // Its target may have filled up after a failed migration. No further round comes then, so waiting for one would never end.
+        let has_no_next_round = record.moves.failure.is_none()
+            || record.moves.retry_at.is_none() && self.state.protocol().has(Rule::PatchWaitsForRestartedVms);
+        let has_no_host = has_no_next_round && self.has_lasted(SETTLES_WITHIN) && self.migrating().next().is_none();
         (has_no_host || record.moves.rounds >= FAILED_ROUNDS).then(|| format!("{name}: {why}"))
     }
 
