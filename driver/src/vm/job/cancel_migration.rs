@@ -34,8 +34,10 @@ impl MigrationCancel {
             Input::Reply(reply) => {
                 // The agent may have died during the call. The notice of its end may arrive after the answer.
                 let again = reply.answer().is_err_and(|fault| may_have_worked(&fault)) && context.now < self.until;
-                // A QEMU that hangs answers no further attempt either.
-                let again = again && !context.guests.qemu_hangs(&state.task.id.service);
+                // A QEMU that hangs answers no further attempt either, and one that has exited has nothing to cancel.
+                let service = &state.task.id.service;
+                let again =
+                    again && !context.guests.qemu_hangs(service) && !context.monitor.has_seen_exit(&state.uri, service);
                 if again {
                     state.pause(context, &mut self.backoff);
                 }

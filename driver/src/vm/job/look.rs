@@ -4,6 +4,7 @@ use super::cancel_migration::MigrationCancel;
 use super::context::{JobContext, JobState, WAITING};
 use super::{Backoff, DROPPED, Input, JobEnd};
 use crate::Moment;
+use crate::vm::Reply;
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::entry::WorkOutcome;
 
@@ -43,6 +44,9 @@ impl RepeatedLook {
             state.look(context);
             return None;
         };
+        if state.task.migrates && has_left_without_libvirt(state, context, &reply) {
+            return Some(Presence::Absent);
+        }
         let reason = match state.presence(reply) {
             Presence::Unknown(reason) => reason,
             known => return Some(known),
@@ -57,6 +61,15 @@ impl RepeatedLook {
         state.pause(context, &mut self.backoff);
         None
     }
+}
+
+/// Whether the source of a migration knows that the domain is gone, although libvirt does not answer. libvirt hangs in its clean-up
+/// after a migration if one of the domain's files hangs, such as an ISO. The target is only asked after the source has answered, so
+/// waiting for libvirt would leave a working guest unsupervised, and would make it count as down.
+fn has_left_without_libvirt(state: &JobState, context: &JobContext<'_>, reply: &Reply) -> bool {
+    let service = &state.task.id.service;
+    matches!(reply, Reply::List(Ok(list)) if list.domains.iter().all(|domain| domain.name != service.name()))
+        && context.monitor.has_seen_exit(&state.uri, service)
 }
 
 /// The work [`Kind::Look`](super::Kind::Look).

@@ -196,6 +196,17 @@ impl DomainMonitor {
         }
     }
 
+    /// Whether the kernel has reported the end of the last known process of a domain, also during the present job.
+    pub(in crate::vm) fn has_seen_exit(&self, uri: &str, service: &ServiceName) -> bool {
+        let Some(known) = self.hypervisors.get(uri).and_then(|it| it.domains.get(service.name())) else { return false };
+        let held = self.services.get(service).into_iter().flat_map(|watched| &watched.held_events);
+        held.fold(!known.running && known.last_gone.is_some(), |has_exited, event| match event {
+            AgentEvent::Gone { pid, .. } => has_exited || pid.is_some() && *pid == known.pid,
+            AgentEvent::Started { .. } => false,
+            _ => has_exited,
+        })
+    }
+
     /// Handles the event that a domain's process ended.
     fn gone(&mut self, now: Moment, uri: &str, domain: &str, why: GoneReason, pid: Option<u32>) {
         let clock = self.clock;

@@ -75,10 +75,8 @@ fn outages<'a>(overview: Overview<'a>, host: NodeId, node: &'a NodeRecord) -> Ve
     let should_run = |it: &ServiceRecord| it.phase == Phase::Started { owner: host } || it.phase.is_on_its_way_at(host);
     let stalled = services.on(host).filter(|(name, it)| should_run(it) && node.hanging_storage.stalls(name, it));
     let waiting = node.silent_since.into_iter().flat_map(|_| silent_libvirt::waiting(overview, host, node));
-    // A VM that is being migrated to this host still serves at the source.
-    let waiting = waiting.filter(
-        |(_, it)| !matches!(it.phase, Phase::Migrating { to, stage: MigrationStage::Moving, .. } if to == host),
-    );
+    // A VM that is being migrated serves at one of the two ends, and the source cancels a migration that makes no progress.
+    let waiting = waiting.filter(|(_, it)| !matches!(it.phase, Phase::Migrating { stage: MigrationStage::Moving, .. }));
     let stuck = services.with(IndexKey::NotStopped).filter(|(name, it)| name.is_tree() && it.phase.is_stuck_on(host));
     let all = stalled.map(outage(Fault::Storage)).chain(waiting.map(outage(Fault::Libvirt)));
     all.chain(stuck.map(outage(Fault::FailedStop))).filter(|outage| !outage.record.frozen).collect()

@@ -72,9 +72,13 @@ pub(super) fn hanging_iso(site: &Site) -> Result<()> {
     says(witness, "belay status", "does not fence the host")?;
     sleep(PAST_TIMEOUT);
     site.works()?;
+    // libvirt hangs at the source when it cleans up after this migration.
+    witness.must(&format!("systemd-run belay migrate vm:{VM} --to {}", witness.name))?;
+    site.has_left(host)?;
     host.must("systemctl kill --signal=CONT isos")?;
     alarm_clears(witness, "storage-hangs")?;
-    host.must(&format!("virsh change-media {VM} sda --eject --force")).map(drop)
+    alarm_clears(witness, "hypervisor-silent")?;
+    witness.must(&format!("virsh change-media {VM} sda --eject --force")).map(drop)
 }
 
 /// The counterpart of the hanging ISO: a VM is down, so its host is fenced, but only after the working guests have left.
