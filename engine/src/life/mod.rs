@@ -173,7 +173,7 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
         ),
         (Stopping { owner, .. }, Event::StopNotDelivered { reason }) => {
             let text = format!("keeps running on {}, because its stop did not reach libvirt: {reason}", name(*owner));
-            Next::decides(Started { owner: *owner }, EventName::StopFailed, text)
+            Next::decides(Started { owner: *owner }, EventName::StopWithdrawn, text)
         }
         (Stopping { then, .. }, Event::Stopped)
         | (Stopping { then: then @ AfterStop::Start { .. }, .. }, Event::NothingToStop)

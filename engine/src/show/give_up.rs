@@ -60,7 +60,7 @@ fn words(state: &State, host: NodeId, case: &Case<'_>, now: Timestamp) -> String
         format!("even if that kills {}", several(&at_risk))
     };
     format!(
-        "If the fault lasts, Belay will move {all} away {when}, and then fence {name} to recover {down}, {rest}. {PREVENT}"
+        "If the fault lasts, Belay will try to move {all} away {when}, and then fence {name} to recover {down}, {rest}. {PREVENT}"
     )
 }
 

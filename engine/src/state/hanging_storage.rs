@@ -9,6 +9,7 @@ use super::State;
 use super::journal::node_event;
 use super::services::record::ServiceRecord;
 use super::services::standstill::Standstill;
+use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::DomainName;
 use belay_proto::guest::Doubt;
@@ -118,8 +119,12 @@ impl State {
             // A host may give up for another reason too.
             now.gives_up.take_if(|_| !self.context.has(Rule::GivingUpCanBeTakenBack));
             let name = self.context.node_name(from);
+            let runs_there = |vm| self.services.get(vm).is_some_and(|it| it.phase == Phase::Started { owner: from });
             let (happened, text) = if now.hangs() {
                 (EventName::StorageHangs, now.words(&name))
+            } else if is_weighed && !before.services.keys().chain(before.other_files.keys()).any(runs_there) {
+                // A host only watches the storage of its own VMs, so the storage itself may still hang.
+                (EventName::StorageAnswers, format!("no VM on {name} waits for {} any more", before.places()))
             } else {
                 (EventName::StorageAnswers, format!("{} answers again on {name}", before.places()))
             };

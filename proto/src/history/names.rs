@@ -199,6 +199,7 @@ V0_3 {
         UndoFailed "undo-failed" Critical "A host could not start it, and could not take back what it had started."
         Stopping "stopping" Notice "A host stops it."
         StopFailed "stop-failed" Critical "A host could not stop it."
+        StopWithdrawn "stop-withdrawn" Warning "A stop did not reach libvirt, so the VM keeps running."
         MovedAway "moved-away" Critical "A VM was migrated by hand to a host that is no member."
         Adopted "adopted" Notice "It was found running, and Belay manages it there."
         Migrating "migrating" Notice "A VM migrates."

@@ -20,7 +20,7 @@ const NAMES: &str = "
     resource-failed resource-in-the-way resource-released resources-changed resources-not-changed restart-paused
     restored runs-in-part runs-normally runs-twice runs-whole saved secrets-renewed service-added service-removed
     shutdown-over shutdown-requested snapshots-refused start-failed start-waits started starting state-cannot-follow
-    state-lost stays stays-failed stop-failed stopped stopped-for-restart stopping stops-before-dependency
+    state-lost stays stays-failed stop-failed stop-withdrawn stopped stopped-for-restart stopping stops-before-dependency
     stops-for-patch stops-for-shutdown storage-answers storage-hangs store-not-writable store-writable switch-on-failed
     switch-on-given-up switch-on-requested switched-on switching-on tap-put-back troubled undo-failed unfenced unfencing
     unfencing-failed unfencing-requested unfrozen unlocked watchdog-armed wrong-fence-device";

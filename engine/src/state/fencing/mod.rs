@@ -271,11 +271,17 @@ impl Fencing {
         let waits = head_start.map_or_else(String::new, |delay| {
             format!(", in {delay} unless {name} is off: if the hosts have lost each other, {name} is to survive")
         });
-        let waits = grace.map_or(waits, |grace| {
-            format!("; for {grace} it only checks whether {name} is off, because the quorum has just returned")
-        });
-        let methods = methods_words(context, membership, node);
-        let text = format!("{by_name} fences {name} (attempt {}): {methods}{waits}", victim.nth(number));
+        let attempt = format!(
+            "{by_name} fences {name} (attempt {}): {}",
+            victim.nth(number),
+            methods_words(context, membership, node)
+        );
+        let text = match grace {
+            Some(grace) => format!(
+                "the quorum has just returned, so {name} has {grace} to rejoin unless it is off; then {attempt}"
+            ),
+            None => attempt + &waits,
+        };
         let id = context.note(node_event(EventName::FencingAttempted, node, text), cause);
         victim.no_method = false;
         victim.cause = Some(id);

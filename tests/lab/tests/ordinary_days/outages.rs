@@ -89,7 +89,7 @@ pub(super) fn hanging_disk(site: &Site) -> Result<()> {
     cluster.vms().iter().try_for_each(|vm| site.migrate(vm, host))?;
     let boots = cluster.boots()?;
     host.must("systemctl kill --signal=STOP disks")?;
-    says(witness, "belay status", "Belay will move")?;
+    says(witness, "belay status", "Belay will try to move")?;
     until("the VM writes on another host", PATIENCE, || cluster.lab.writes_after(VM, boots[0]).then_some(()))?;
     ensure!(host.leader()?.is_none() && cluster.fenced() == 1, "{} is not the one fenced host", host.name);
     host.power_on()?;
