@@ -47,6 +47,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_data_file_of_an_image_is_a_disk() {
+        let open = ["/vm/a.qcow2", "/data/a.raw"].map(PathBuf::from);
+        let drives = Drive::all(
+            "<domain><devices><disk><source file='/vm/a.qcow2'><dataStore type='file'><format type='raw'/>\
+             <source file='/data/a.raw'/></dataStore></source><target dev='vda'/></disk></devices></domain>",
+        );
+        assert!(EssentialFiles::among(&open, Some(&drives)).contains(&open[1], true));
+    }
+
+    #[test]
     fn isos_and_the_targets_of_backups_and_copies_are_no_disks() {
         let open = ["/vm/a.qcow2", "/base/os", "/iso/os.iso", "/backup/scratch", "/new/a.qcow2"].map(PathBuf::from);
         let essential = |disk: &str| {

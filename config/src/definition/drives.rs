@@ -85,11 +85,14 @@ impl Drive {
         let mut drives = Vec::new();
         for top in child(domain, "devices").into_iter().flat_map(|devices| children(devices, "disk")) {
             let read = disk(top);
-            for layer in std::iter::successors(Some(top), |layer| child(*layer, "backingStore")) {
+            let images = std::iter::successors(Some(top), |image| child(*image, "backingStore"));
+            // A qcow2 image can keep its data in a separate file.
+            let data_file = |image| child(child(image, "source")?, "dataStore");
+            for layer in images.flat_map(|image| std::iter::once(image).chain(data_file(image))) {
                 let format = attribute_of(layer, "driver", "type").or(attribute_of(layer, "format", "type"));
                 drives.extend(Location::of(layer).map(|location| Self {
                     target: read.target.clone(),
-                    writable: read.writable && layer == top,
+                    writable: read.writable && (layer == top || Some(layer) == data_file(top)),
                     shareable: read.shareable,
                     optional: read.optional,
                     format: format.unwrap_or("raw").to_owned(),
