@@ -326,11 +326,14 @@ impl Sim {
         let could_run = !dependency_is_down(state, name)
             && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none());
         // Services do not use the storage of the VMs. L5 forbids fencing the host while one works there that cannot leave.
-        let holds_a_service = state.services().any(|(tree, it)| {
-            let has_no_host =
-                || others.iter().all(|id| !self.is_usable(*id) || violated_rule(state, tree, *id).is_some());
-            tree.is_tree() && it.phase == Phase::Started { owner: host } && (it.frozen || has_no_host())
-        });
+        let insists =
+            state.config().and_then(|config| config.services.get(name)?.kind.vm()).is_some_and(|vm| vm.self_fence);
+        let holds_a_service = !insists
+            && state.services().any(|(tree, it)| {
+                let has_no_host =
+                    || others.iter().all(|id| !self.is_usable(*id) || violated_rule(state, tree, *id).is_some());
+                tree.is_tree() && it.phase == Phase::Started { owner: host } && (it.frozen || has_no_host())
+            });
         serves || holds_a_service || is_needed || may_be_wrong || !is_wanted || !could_run
     }
 
