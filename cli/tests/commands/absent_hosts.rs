@@ -76,10 +76,12 @@ fn a_permit_shows_what_the_fence_devices_say_and_switches_nothing() {
 }
 
 #[test]
-fn a_permit_is_refused_while_another_host_answers() {
-    for (option, status) in [("", 1), (" --ignore-running-hosts", 0)] {
+fn a_permit_is_refused_while_the_host_of_the_vm_answers() {
+    for (owner, option, status) in [(2, "", 1), (2, " --ignore-running-hosts", 0), (3, "", 0)] {
         let line = format!("vm permit guest1 --yes-i-am-sure{option}");
-        let (said, _) = with_programs(booted_alone(MemberState::Online), CONF, "exit 0", &line);
+        let mut cluster = booted_alone(MemberState::Online);
+        cluster.services.iter_mut().for_each(|service| service.owner = Some(belay_proto::NodeId(owner)));
+        let (said, _) = with_programs(cluster, CONF, "exit 0", &line);
         assert_eq!((said.status, said.err.contains("still answer: 127.0.0.2")), (status, status == 1), "{said}");
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn run(
         );
         return Err(Failure::of(text));
     }
-    check_other_hosts(socket, status.as_ref(), ignore_running, console)?;
+    check_other_hosts(socket, vm, status.as_ref(), ignore_running, console)?;
     if !sure {
         let answer = console.typed(&format!(
             "About to let libvirt start {name} on this host without the cluster.\n\
@@ -57,9 +57,10 @@ pub(super) fn run(
     Ok(0)
 }
 
-/// Fails if another host answers. A device's "on" is only shown, because the outlet of a broken host is on too.
+/// Fails if another host answers and may run the VM. A device's "on" is only shown, because the outlet of a broken host is on too.
 fn check_other_hosts(
     socket: &Path,
+    vm: &ServiceName,
     status: Option<&Status>,
     ignore_running: bool,
     console: &mut Console,
@@ -75,7 +76,10 @@ fn check_other_hosts(
         )))
     };
     let in_ring = status.iter().flat_map(|status| &status.members).filter(|member| member.online && !member.local);
-    refuse_for(in_ring.map(|member| member.name.clone()).collect())?;
+    // The members of this ring have no quorum either, and so start nothing. Only one that had the VM may be running it.
+    let service = status.iter().flat_map(|status| &status.services).find(|service| service.name == *vm);
+    let may_run = |id| service.is_none_or(|it| it.owner == Some(id) || it.migration.is_some() || !it.copies.is_empty());
+    refuse_for(in_ring.clone().filter(|member| may_run(member.id)).map(|member| member.name.clone()).collect())?;
     // A daemon that has not answered may hang. Without a socket, the command reads the file itself.
     let cluster = match signs_of_life::configuration(if status.is_some() { socket } else { Path::new("") }) {
         Ok(cluster) => cluster,
@@ -86,7 +90,8 @@ fn check_other_hosts(
         }
     };
     let own = status.map(|status| status.node).or_else(|| Some(cluster.node_named(&host_name())?.id));
-    let others = Vec::from_iter(cluster.nodes.values().filter(|host| Some(host.id) != own));
+    let is_absent = |id| Some(id) != own && in_ring.clone().all(|member| member.id != id);
+    let others = Vec::from_iter(cluster.nodes.values().filter(|host| is_absent(host.id)));
     refuse_for(signs_of_life::ping(&cluster, &others, console)?)?;
     signs_of_life::read_devices(&cluster, &others, console).map(drop)
 }
