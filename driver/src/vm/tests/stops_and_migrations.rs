@@ -34,6 +34,25 @@ fn a_stop_fails_after_its_time_limit_and_the_stop_of_a_stray_is_retried_forever(
 }
 
 #[test]
+fn an_undelivered_stop_is_retried_for_its_whole_time_unless_the_cluster_can_withdraw_it() {
+    for withdraws in [true, false] {
+        let mut host = Host::new();
+        host.assignments.withdraws_stops = withdraws;
+        host.list(vec![stop("web1", 1)]);
+        for _ in 0..25 {
+            while !host.calls.is_empty() {
+                let (id, what) = host.called();
+                host.answer_to(id, if what == "list" { seen(&["web1"]) } else { fails(FaultKind::NotDelivered) });
+            }
+            host.wait(seconds(1));
+        }
+        let reports = host.reported();
+        assert_eq!(reports.len(), usize::from(withdraws), "{reports:?}");
+        assert!(reports.iter().all(|report| report.starts_with("web1 1 StopNotDelivered")), "{reports:?}");
+    }
+}
+
+#[test]
 fn a_failed_migration_is_cancelled_before_it_is_reported() {
     for kind in [FaultKind::Failed, FaultKind::Deadline] {
         let mut host = Host::new();
