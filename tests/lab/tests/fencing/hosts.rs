@@ -105,3 +105,15 @@ pub(crate) fn confirmed_while_running(cluster: &Cluster) -> Result<()> {
     witness.must("belay arm")?;
     bring_back(cluster, &[host])
 }
+
+/// The host does not come back, so this is the last scene.
+pub(crate) fn removed_when_dead(cluster: &Cluster) -> Result<()> {
+    let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
+    let vms = vms_of(cluster, &[host])?;
+    host.silence_bmc(true)?;
+    causes(witness, "could not fence h5", || host.power_cut())?;
+    ensure!(vms.iter().all(|vm| cluster.watch.running(vm).is_none()), "a VM was started without proof");
+    let removed = Instant::now();
+    witness.must("belay node remove h5 --yes")?;
+    run_elsewhere(cluster, &vms, &[host], removed)
+}

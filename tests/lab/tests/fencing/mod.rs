@@ -37,6 +37,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("storage gives errors on one host", storage::fails_on_one_host)
         .scene("libvirt hangs, and Belay restarts it", libvirt::is_restarted)
         .scene("libvirt stays dead, and the VMs that wait for it start elsewhere", libvirt::stays_dead)
+        .scene("a host dies with its BMC, and its removal starts its VMs elsewhere", hosts::removed_when_dead)
         .tests()
 }
 
