@@ -94,6 +94,8 @@ pub(super) fn of_a_full_pool(site: &Site) -> Result<()> {
 
 /// The monitor still answers that host. At first the host has the folder of that only monitor, so Ceph says that it is needed.
 pub(super) fn on_one_host(site: &Site) -> Result<()> {
+    // The working guests migrate away before the host is fenced.
+    ["file1", "lun1"].iter().for_each(|vm| site.cluster.watch.migrating(vm));
     let (host, witness) = site.hosts_around("rbd1")?;
     let keyring = site.ceph.admin("ceph auth get client.admin")?;
     host.must(&format!(
