@@ -20,7 +20,9 @@ esac
 fn script(folder: &Path, name: &str) -> PathBuf {
     let file = folder.join(name);
     fs::write(&file, SCRIPT).unwrap();
-    fs::set_permissions(&file, Permissions::from_mode(0o755)).unwrap();
+    // All hosts of this test share the script's state, so an idle host would find the owner's program and hold back its starts.
+    // Idle hosts do not run a script that its group can write.
+    fs::set_permissions(&file, Permissions::from_mode(0o775)).unwrap();
     file
 }
 

@@ -140,7 +140,7 @@ fn a_call_that_the_hypervisor_lacks_is_unsupported() {
     };
     assert_eq!(agent.call(migrate).expect_err("a fake migration").kind, FaultKind::Unsupported);
     let cancel = CallKind::CancelMigration { name: "test".into() };
-    assert_eq!(agent.call(cancel).expect_err("a fake migration").kind, FaultKind::Unsupported);
+    assert_eq!(agent.call(cancel), Ok(Answer::Cancelled), "there is no migration to cancel");
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_hypervisor_that_is_not_there_is_unreachable_and_tried_again() {
     assert!(reason.contains("/nonexistent/belay-test"), "{reason}");
     let start = CallKind::Start { name: "web1".into(), xml: xml("web1").into(), local_state: LocalState::default() };
     assert_eq!(agent.call(start).expect_err("no libvirt").kind, FaultKind::Unreachable);
-    assert_eq!(agent.call(stop("web1", 0, true)).expect_err("no libvirt").kind, FaultKind::Unreachable);
+    assert_eq!(agent.call(stop("web1", 0, true)).expect_err("no libvirt").kind, FaultKind::NotDelivered);
 }
 
 #[test]
