@@ -27,6 +27,8 @@ struct Brief {
     restarts: Vec<Timestamp>,
     /// Whether another host has a copy, and it is still open which of the two stays.
     owner_is_asked: bool,
+    /// The hosts that must say whether they have it before it starts.
+    unanswered: Vec<NodeId>,
 }
 
 /// A member's state before its next entry.
@@ -43,6 +45,7 @@ impl Before {
             phase: record.phase.clone(),
             epoch: record.epoch,
             restarts: record.restarts.clone(),
+            unanswered: record.unanswered.iter().copied().collect(),
             owner_is_asked: record.extra_copies.values().any(|copy| *copy == ExtraCopy::AskingOwner),
         };
         let services = state.services().map(|(name, record)| (name.clone(), brief(record))).collect();
@@ -201,7 +204,11 @@ impl Sim {
         // With two hosts apart, one cannot know what the other has started again. It starts nothing without proof (S2).
         let heard = self.daemon(change.host).and_then(|daemon| daemon.node.state().node(owner));
         let heard = heard.is_some_and(NodeRecord::in_view);
-        if taken && (heard || !self.shape.two_node) && self.runs_for_long(owner, change.service) {
+        // A frozen VM has died, virsh has started it again, and that event was lost. No program can know that before it looks, and
+        // Belay looks there first, either by asking the owner or by starting the VM in place.
+        let looks_first = matches!(change.before.phase, Phase::EndedFrozen { .. })
+            && (change.after.unanswered.contains(&owner) || change.after.phase == Phase::Starting { owner });
+        if taken && !looks_first && (heard || !self.shape.two_node) && self.runs_for_long(owner, change.service) {
             let what = format!("{} runs on node{owner} and is now {:?}", change.service, change.after.phase);
             self.report_violation("S8", what);
         }
