@@ -9,8 +9,11 @@ pub(crate) mod extras;
 pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;
+mod new_devices;
+mod rename;
 mod replacement;
 mod requests;
+mod restore;
 mod services;
 
 use self::faults::Fault;
@@ -88,8 +91,14 @@ odds! {
 /// Kinds that a generator of their own draws, so that the runs without them stay as they were before these kinds existed.
 const SHUTDOWNS: [Fault; 2] = [Fault::ShutsDown, Fault::PowerCutInShutdown];
 /// The same, each drawn by one of its own.
-const APART: [Fault; 5] =
-    [Fault::PartLost, Fault::StorageHangs, Fault::GuestStandsStill, Fault::VotesChange, Fault::DiskHangs];
+const APART: [Fault; 6] = [
+    Fault::PartLost,
+    Fault::StorageHangs,
+    Fault::GuestStandsStill,
+    Fault::VotesChange,
+    Fault::DiskHangs,
+    Fault::DeviceChanges,
+];
 
 /// The kinds of faults in a run (a kind twice is twice as likely), and the mean pauses between faults and between
 /// requests.

@@ -196,6 +196,10 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if extras.contains(&Extra::Hangs) {
         chaos.add(Fault::GuestHangs);
     }
+    // If a host dies for good before its new device has said "on", no program can tell that from a typing error.
+    if extras.contains(&Extra::NewDevices) && !breaks {
+        chaos.add(Fault::DeviceChanges);
+    }
     if extras.contains(&Extra::HangingDisks) {
         chaos.add(Fault::DiskHangs);
     }
@@ -247,6 +251,9 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         let rng = &mut Rng::new(seed.rotate_left(41));
         let holds = holds && (!has(Extra::Everyday) || sim.live_an_ordinary_day(rng));
         let holds = holds && (!has(Extra::Replacement) || sim.replace_a_host(rng));
+        let holds = holds && (!has(Extra::NewDevices) || sim.lose_a_host_with_a_new_device(rng));
+        let holds = holds && (!has(Extra::Rename) || sim.rename_a_vm(rng));
+        let holds = holds && (!has(Extra::Restore) || sim.restore_a_backup(rng));
         if holds && (!has(Extra::Maintenance) || sim.live_with_maintenance()) {
             sim.repeat_an_answered_request();
             if has(Extra::Patch) {

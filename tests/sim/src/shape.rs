@@ -102,6 +102,8 @@ pub struct Shape {
     pub switch: bool,
     /// The hosts whose fence devices with a name that begins with `bmc` lose power together with them.
     pub onboard_bmcs: Vec<u32>,
+    /// The ports of the BMCs that have been given another one.
+    pub bmc_ports: BTreeMap<u32, u64>,
     /// The hosts with a watchdog.
     pub watchdogs: Vec<u32>,
     /// Attributes of `fence_daemon` as XML.
@@ -139,6 +141,7 @@ impl Shape {
             unfenceable: Vec::new(),
             switch: false,
             onboard_bmcs: Vec::new(),
+            bmc_ports: BTreeMap::new(),
             watchdogs: Vec::new(),
             fence_daemon: String::new(),
             vms,
@@ -209,7 +212,8 @@ impl Shape {
                 let (off, on) = (use_of("off"), use_of("on"));
                 format!("<fence><method name=\"san\">{off}</method></fence><unfence>{on}</unfence>")
             } else {
-                let _ = writeln!(devices, "    <fencedevice name=\"bmc{id}\" agent=\"fence_sim\"/>");
+                let port = self.bmc_ports.get(&id).map(|port| format!(" ipport=\"{port}\"")).unwrap_or_default();
+                let _ = writeln!(devices, "    <fencedevice name=\"bmc{id}\" agent=\"fence_sim\"{port}/>");
                 format!("<fence><method name=\"bmc\"><device name=\"bmc{id}\"/></method></fence>")
             };
             let votes = self.votes.get(&NodeId(id)).map(|votes| format!(" votes=\"{votes}\""));

@@ -38,10 +38,16 @@ pub(crate) enum Extra {
     Commands,
     /// At last, a host is removed from the cluster and added again.
     Replacement,
+    /// Fence devices get new addresses, both among the other faults and before a host dies in the calm cluster.
+    NewDevices,
+    /// At last, a VM is renamed, if the cluster keeps definitions.
+    Rename,
+    /// At last, a backup is restored into a new cluster.
+    Restore,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 16] = [
+const EXTRAS: [(Extra, &str, u64); 19] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -58,6 +64,9 @@ const EXTRAS: [(Extra, &str, u64); 16] = [
     (Extra::Everyday, "everyday", 25),
     (Extra::Commands, "commands", 40),
     (Extra::Replacement, "replacement", 15),
+    (Extra::NewDevices, "new_devices", 15),
+    (Extra::Rename, "rename", 50),
+    (Extra::Restore, "restore", 10),
 ];
 
 impl Extra {

@@ -117,6 +117,8 @@ faults! {
     Backup,
     /// An administrator stops libvirt for some minutes.
     LibvirtStopped,
+    /// A BMC gets another address.
+    DeviceChanges,
 }
 
 impl Sim {
@@ -294,6 +296,7 @@ impl Sim {
             }
             Fault::DiskHangs => self.stop_writes(host, short * 2, true),
             Fault::PartLost => self.lose_any_part(host, long, rng),
+            Fault::DeviceChanges => self.change_fence_device(host, rng),
             Fault::VotesChange => self.change_votes(host, rng),
             Fault::DiskFull => self.fill_disk(host, short),
             Fault::QuorumFlickers => self.quorum_flickers(host),

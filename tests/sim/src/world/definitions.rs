@@ -90,6 +90,14 @@ impl Sim {
                 self.send_agent_event(host, AgentEvent::Redefined { name: name.clone() });
                 Answer::Undefined
             }
+            CallKind::Rename { name, former, .. } => {
+                if let Some(text) = self.definitions.defined.remove(&(host, former.clone())) {
+                    self.definitions.defined.insert((host, name.clone()), text.replace(former, name).into());
+                    self.local_state_rename(host, former, name);
+                    self.send_agent_event(host, AgentEvent::Redefined { name: name.clone() });
+                }
+                Answer::Renamed
+            }
             CallKind::Definition { name } => Answer::Definition(self.definition_on(host, name)),
             _ => return,
         };

@@ -40,6 +40,18 @@ impl Sim {
         self.local_state.kept.get(&(host, name.to_owned()))?.get(&part).copied()
     }
 
+    /// The TPM of a guest, if it runs.
+    pub(crate) fn running_tpm(&self, name: &str) -> Option<u64> {
+        self.kept(NodeId(*self.places(name).first()?), name, Part::Tpm)
+    }
+
+    /// libvirt keeps all of it by the UUID, so it follows a new name.
+    pub(crate) fn local_state_rename(&mut self, host: NodeId, old: &str, new: &str) {
+        for (part, number) in self.local_state.kept.remove(&(host, old.to_owned())).unwrap_or_default() {
+            self.keep(host, new, part, Some(number));
+        }
+    }
+
     fn keep(&mut self, host: NodeId, name: &str, part: Part, number: Option<u64>) {
         let kept = self.local_state.kept.entry((host, name.to_owned())).or_default();
         match number {

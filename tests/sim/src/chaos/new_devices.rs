@@ -1,0 +1,46 @@
+//! A BMC gets another address. Belay distrusts its "off" until it has said "on", which must not cost a later failover.
+
+use crate::rng::Rng;
+use crate::seed::CONVERGES_WITHIN_MS;
+use crate::sim::Sim;
+use belay_proto::NodeId;
+
+impl Sim {
+    /// An administrator on this host changes the device of any host.
+    pub(super) fn change_fence_device(&mut self, host: NodeId, rng: &mut Rng) {
+        if self.hosts.get(&host).is_some_and(|h| h.powered && h.frozen.is_none()) {
+            self.move_bmc(rng.pick(&self.ids()).unwrap_or(host));
+            self.write_config(host, rng);
+        }
+    }
+
+    fn move_bmc(&mut self, host: NodeId) {
+        self.shape.version = self.conf_version + 1;
+        self.shape.bmc_ports.insert(host.0, 623 + self.shape.version);
+    }
+
+    /// Returns false if an invariant is broken.
+    pub(crate) fn lose_a_host_with_a_new_device(&mut self, rng: &mut Rng) -> bool {
+        let shape = &self.shape;
+        let has_bmc =
+            |id: &NodeId| !shape.switch && !shape.unfenceable.contains(&id.0) && !shape.onboard_bmcs.contains(&id.0);
+        let Some(host) = rng.pick(&self.ids()).filter(|id| has_bmc(id) && shape.votes.is_empty()) else { return true };
+        self.move_bmc(host);
+        self.configure_by_command(host);
+        if !self.run_for(15_000) {
+            return false;
+        }
+        self.power_off(host, "dies after its fence device has changed");
+        if !self.run_for(30_000) {
+            return false;
+        }
+        if self
+            .member()
+            .is_some_and(|(_, state)| state.victims().any(|(id, it)| id == host && it.last_failure.is_some()))
+        {
+            self.report_violation("L1", format!("node{host} cannot be fenced with its new device"));
+            return false;
+        }
+        self.settle(CONVERGES_WITHIN_MS)
+    }
+}
