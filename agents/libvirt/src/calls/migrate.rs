@@ -272,7 +272,12 @@ fn has_block_job(session: &Session<'_>, domain: &Domain) -> bool {
 
 fn foreign_job(session: &Session<'_>, domain: &Domain) -> Result<Option<ForeignJob>, Fault> {
     let job = session.ask("looking for another job", |_| native::running_job(domain))?;
-    Ok(if let Some(Job::Foreign(job)) = job { Some(job) } else { None })
+    Ok(match job {
+        // Deleting an external snapshot commits its overlay, and libvirt does not abort that on request.
+        Some(Job::Foreign(ForeignJob::Other)) if has_block_job(session, domain) => Some(ForeignJob::BlockJob),
+        Some(Job::Foreign(job)) => Some(job),
+        Some(Job::Outgoing) | None => None,
+    })
 }
 
 #[cfg(test)]

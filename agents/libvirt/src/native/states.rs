@@ -251,6 +251,10 @@ pub(crate) fn running_job(domain: &Domain) -> Result<Option<Job>, Error> {
             if error.code() == ErrorNumber::OperationTimeout.into() && error.message().contains("Snapshot") {
                 return Ok(Some(Job::Foreign(ForeignJob::Snapshot)));
             }
+            // libvirt has no statistics for the deletion of a snapshot. The older call does not need any.
+            if error.code() == ErrorNumber::InternalError.into() && domain.job_info()?.r#type != job_none() {
+                return Ok(Some(Job::Foreign(ForeignJob::Other)));
+            }
             // The domain has ended, or its driver knows no jobs.
             let has_none =
                 [ErrorNumber::OperationInvalid, ErrorNumber::NoDomain, ErrorNumber::NoSupport].map(Into::into);

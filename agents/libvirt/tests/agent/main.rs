@@ -9,6 +9,7 @@ mod check;
 mod choices;
 mod definitions;
 mod embedded;
+mod foreign_jobs;
 mod guest;
 mod guest_events;
 mod hang;
