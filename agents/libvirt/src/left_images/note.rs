@@ -8,16 +8,19 @@
 use crate::direct_read::as_root_or_owner;
 use belay_config::definition::VmDefinition;
 use belay_proto::text::clean;
+use nix::libc::{O_DIRECTORY, S_ISVTX};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 const NAME_PREFIX: &str = ".belay-left.";
 /// JSON follows. Because of the slash, a program that follows the link gets "not found", and never "name too long".
 const CONTENT_PREFIX: &str = "belay-note-1/";
+/// The default owner of what root creates on NFS with `root_squash`.
+const SQUASHED_ROOT: u32 = 65534;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Note {
@@ -68,7 +71,8 @@ impl Image {
             let metadata = unless_missing(real.metadata())?;
             let file = metadata.as_ref().filter(|metadata| metadata.is_file());
             let stamp = file.map(|file| Stamp { written: (file.mtime(), file.mtime_nsec()), inode: file.ino() });
-            Ok(Self { note: read(&note_path(&real)), is_missing: metadata.is_none(), stamp, real })
+            let note = if is_planted(&real, file) { None } else { read(&note_path(&real)) };
+            Ok(Self { note, is_missing: metadata.is_none(), stamp, real })
         })
     }
 
@@ -84,7 +88,7 @@ impl Image {
                 symlink(format!("{CONTENT_PREFIX}{}", serde_json::to_string(note)?), &path)?;
                 remove_orphans(folder, &note.successor);
             }
-            File::open(folder)?.sync_all()
+            File::options().read(true).custom_flags(O_DIRECTORY).open(folder)?.sync_all()
         })
     }
 }
@@ -100,6 +104,13 @@ fn read(path: &Path) -> Option<Note> {
     let content = fs::read_link(path).ok()?;
     let note: Note = serde_json::from_str(content.to_str()?.strip_prefix(CONTENT_PREFIX)?).ok()?;
     (clean(&note.successor.image) == note.successor.image).then_some(note)
+}
+
+/// In a sticky folder, a user who can neither write nor replace an image can still create a note beside it.
+fn is_planted(image: &Path, file: Option<&Metadata>) -> bool {
+    let Some(Ok(folder)) = image.parent().map(Path::metadata) else { return false };
+    let trusted = [0, SQUASHED_ROOT, folder.uid(), file.map_or(0, MetadataExt::uid)];
+    folder.mode() & S_ISVTX != 0 && note_path(image).symlink_metadata().is_ok_and(|note| !trusted.contains(&note.uid()))
 }
 
 /// Removes this VM's notes about deleted images. A nightly backup with a temporary overlay would otherwise leave one each night.

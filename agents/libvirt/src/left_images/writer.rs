@@ -15,11 +15,14 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use virt::connect::Connect;
 
-pub(crate) struct NoteWriter(mpsc::Sender<(VmDefinition, Vec<Drive>)>);
+/// On slow storage, the daemon may read domains faster than their notes can be checked. Further ones then wait for its next read.
+const QUEUED_MAX: usize = 2048;
+
+pub(crate) struct NoteWriter(mpsc::SyncSender<(VmDefinition, Vec<Drive>)>);
 
 impl NoteWriter {
     pub(crate) fn start() -> Self {
-        let (sender, seen) = mpsc::channel::<(VmDefinition, Vec<Drive>)>();
+        let (sender, seen) = mpsc::sync_channel::<(VmDefinition, Vec<Drive>)>(QUEUED_MAX);
         spawn("left images", move || {
             // With the agent's other `Paths`, a slow write would mark its folder as hanging, and fail the starts there.
             let (paths, mut domains) = (Paths::default(), BTreeMap::<_, Tracked>::new());
@@ -33,7 +36,7 @@ impl NoteWriter {
     /// Takes the live XML of a running domain, and does not wait for the storage.
     pub(crate) fn observe(&self, connect: &Connect, live: &str) {
         if let Ok(vm) = VmDefinition::read(live) {
-            let _ = self.0.send((vm, lookup::resolved(connect, Drive::all(live))));
+            let _ = self.0.try_send((vm, lookup::resolved(connect, Drive::all(live))));
         }
     }
 }

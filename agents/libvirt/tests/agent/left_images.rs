@@ -7,8 +7,8 @@ use crate::libvirtd::{Host, path};
 use belay_proto::agent::{Answer, CallKind};
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::local_state::LocalState;
-use std::fs;
-use std::os::unix::fs::{chown, symlink};
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -194,6 +194,18 @@ fn a_damaged_circular_or_foreign_note_is_ignored() {
         symlink(text.replace(good, bad), note(&old)).expect("a link");
         assert_eq!(scene.restore(&old), Ok(()), "{bad}");
     }
+}
+
+#[test]
+fn in_a_sticky_folder_the_note_of_another_user_is_ignored() {
+    let mut scene = Scene::new();
+    let (old, new) = (scene.old.clone(), scene.new.clone());
+    fs::set_permissions(old.parent().expect("a folder"), Permissions::from_mode(0o1777)).expect("a sticky folder");
+    scene.copy(&new);
+    scene.noted(&old, &new);
+    scene.assert_refused(&old, &new);
+    lchown(note(&old), Some(4711), None).expect("another owner");
+    assert_eq!(scene.restore(&old), Ok(()));
 }
 
 #[test]
