@@ -17,7 +17,7 @@ use belay_system::process::Pidfd;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// How long to wait for the registry to learn of a domain's end.
 const NOTICED_WITHIN: Duration = Duration::from_secs(1);
@@ -141,6 +141,11 @@ impl Domains {
     /// The disks of a running domain.
     pub(crate) fn drives(&self, name: &str) -> Option<Vec<Drive>> {
         Some(Drive::all(&self.emulators.status(name)?))
+    }
+
+    /// The last moment at which they may have changed.
+    pub(crate) fn drives_changed(&self, name: &str) -> Option<SystemTime> {
+        self.emulators.status_written(name)
     }
 
     /// The devices that show whether the guest of a running domain lives.

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// The lock file of libvirt's driver. An embedded driver runs in this process, so the agent must not read it: a process loses
 /// its POSIX lock when it closes *any* descriptor of the file. Then a second driver could start, and two drivers kill each
@@ -71,6 +72,11 @@ impl Emulators {
     /// libvirt's file about a running domain. It also has the devices that were added since the start.
     pub(crate) fn status(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.run_dir.as_deref()?.join(format!("{name}.xml"))).ok()
+    }
+
+    /// When libvirt last wrote that file, which it does for each change of a disk and for each backup or block job.
+    pub(crate) fn status_written(&self, name: &str) -> Option<SystemTime> {
+        self.run_dir.as_deref()?.join(format!("{name}.xml")).metadata().ok()?.modified().ok()
     }
 
     /// Whether libvirt has noted that this domain shuts down, or has already removed its note about it.

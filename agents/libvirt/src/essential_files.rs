@@ -29,8 +29,12 @@ impl<'a> EssentialFiles<'a> {
             };
             // The target of a block copy often has the same file name.
             let is_exact = open.contains(&path);
-            let same: Vec<_> =
+            let mut same: Vec<_> =
                 open.iter().filter(|it| **it == path || !is_exact && it.file_name() == path.file_name()).collect();
+            if same.is_empty() && matches!(drive.location, Location::Volume(_)) {
+                // The kernel has its own name for a volume of an LVM or iSCSI pool, such as `/dev/dm-3`.
+                same.extend(open.iter().filter(|it| it.starts_with("/dev")));
+            }
             files.is_incomplete |= same.is_empty() && drive.writable;
             files.found.extend(same);
         }
@@ -54,6 +58,16 @@ mod tests {
              <source file='/data/a.raw'/></dataStore></source><target dev='vda'/></disk></devices></domain>",
         );
         assert!(EssentialFiles::among(&open, Some(&drives)).contains(&open[1], true));
+    }
+
+    #[test]
+    fn a_volume_on_a_block_device_does_not_turn_a_backup_into_a_disk() {
+        let open = ["/dev/dm-3", "/backup/scratch"].map(PathBuf::from);
+        let drives = Drive::all(
+            "<domain><devices><disk type='volume'><source pool='vg' volume='web1'/><target dev='vda'/></disk></devices></domain>",
+        );
+        let files = EssentialFiles::among(&open, Some(&drives));
+        assert_eq!(open.each_ref().map(|path| files.contains(path, true)), [true, false]);
     }
 
     #[test]

@@ -24,12 +24,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 const EVERY: Duration = Duration::from_secs(10);
 /// A read that takes this long hangs. Busy storage answers sooner.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
-/// How often to look for disks that were added to a running domain.
+/// How often to look for files that QEMU has opened without libvirt recording it, such as a dump.
 const DISKS_EVERY: u32 = 30;
 /// For so many rounds a new emulator may still be opening its disks.
 const OPENS_WITHIN: u32 = 3;
@@ -100,11 +100,21 @@ fn report(domains: &Domains, network: &mpsc::Receiver<Troubles>) {
 #[derive(Debug, Default)]
 struct StorageWatch {
     rounds: u32,
-    /// The disks of each process, and the round in which the process was first seen.
-    disks: BTreeMap<u32, (u32, Vec<Disk>)>,
+    /// By process id.
+    emulators: BTreeMap<u32, OpenFiles>,
     /// By mount point or device.
     places: BTreeMap<String, Place>,
     told: Option<FileTroubles>,
+}
+
+/// The files of one emulator.
+#[derive(Debug, Default)]
+struct OpenFiles {
+    /// The round in which the process was first seen.
+    first_round: u32,
+    /// The last change of its drives that `disks` reflects.
+    as_of: Option<SystemTime>,
+    disks: Vec<Disk>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,7 +170,7 @@ impl StorageWatch {
         let processes = &domains.processes();
         self.find_disks(domains, processes);
         let mut files: BTreeMap<&String, Vec<Disk>> = BTreeMap::new();
-        for disk in self.disks.values().flat_map(|(_, disks)| disks) {
+        for disk in self.emulators.values().flat_map(|it| &it.disks) {
             files.entry(&disk.place).or_default().push(disk.clone());
         }
         self.places.retain(|name, place| files.contains_key(name) || place.is_being_read());
@@ -180,16 +190,18 @@ impl StorageWatch {
     fn find_disks(&mut self, domains: &Domains, processes: &[(String, u32)]) {
         let round = self.rounds;
         self.rounds = round.wrapping_add(1);
-        self.disks.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
+        self.emulators.retain(|pid, _| processes.iter().any(|(_, known)| known == pid));
         for (name, pid) in processes {
-            let (first, known) = self.disks.entry(*pid).or_insert((round, Vec::new()));
+            let known = self.emulators.entry(*pid).or_insert(OpenFiles { first_round: round, ..OpenFiles::default() });
             // An administrator may have removed the disk, and then its server.
             let fails = |disk: &Disk| {
                 self.places.get(&disk.place).is_some_and(|it| it.is_being_read() || it.failures().is_some())
             };
-            if known.iter().any(fails) || round.wrapping_sub(*first) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY)
-            {
-                *known = disks(*pid, domains.drives(name).as_deref()).unwrap_or_default();
+            let changed = domains.drives_changed(name);
+            let is_due = round.wrapping_sub(known.first_round) < OPENS_WITHIN || round.is_multiple_of(DISKS_EVERY);
+            if is_due || known.as_of != changed || known.disks.iter().any(fails) {
+                known.as_of = changed;
+                known.disks = disks(*pid, domains.drives(name).as_deref()).unwrap_or_default();
             }
         }
     }
@@ -198,8 +210,9 @@ impl StorageWatch {
     fn troubles(&self, processes: &[(String, u32)], now: Instant) -> Option<FileTroubles> {
         let trouble = |disk: &Disk| self.places.get(&disk.place)?.trouble(&disk.place, now);
         let of_domains = |is_essential: bool| {
-            let first =
-                |pid| self.disks.get(pid)?.1.iter().filter(|it| it.is_essential == is_essential).find_map(trouble);
+            let first = |pid| {
+                self.emulators.get(pid)?.disks.iter().filter(|it| it.is_essential == is_essential).find_map(trouble)
+            };
             processes.iter().filter_map(|(name, pid)| Some((name.clone(), first(pid)?))).collect()
         };
         // The daemon may know more from the agent before this one, until the first reads have a result.
@@ -209,7 +222,7 @@ impl StorageWatch {
         };
         let is_early = self.told.is_none()
             && self.rounds <= OPENS_WITHIN
-            && !self.disks.values().flat_map(|(_, disks)| disks).all(is_known);
+            && !self.emulators.values().flat_map(|it| &it.disks).all(is_known);
         (!is_early).then(|| FileTroubles { disks: of_domains(true), other_files: of_domains(false) })
     }
 
@@ -327,7 +340,7 @@ mod tests {
             is_essential: true,
         }];
         StorageWatch {
-            disks: BTreeMap::from([(1, (0, disk))]),
+            emulators: BTreeMap::from([(1, OpenFiles { disks: disk, ..OpenFiles::default() })]),
             places: BTreeMap::from([("/srv/vm".to_owned(), place)]),
             ..StorageWatch::default()
         }

@@ -59,15 +59,13 @@ fn mount_share(site: &Site, name: &str) -> Result<()> {
 }
 
 pub(super) fn hanging_iso(site: &Site) -> Result<()> {
-    let (witness, host) = site.hosts()?;
+    let (host, witness) = site.hosts()?;
     mount_share(site, "isos")?;
-    witness.must(&format!(
+    host.must(&format!(
         "truncate --size=1M /mnt/isos/install.iso &&
          virsh attach-device {VM} <(echo \"<controller type='scsi' model='virtio-scsi'/>\") &&
          virsh attach-disk {VM} /mnt/isos/install.iso sda --type cdrom --targetbus scsi --mode readonly"
     ))?;
-    // The agent lists the files of a new QEMU process at once, so the scene need not wait for its next periodic search.
-    site.migrate(VM, host)?;
     host.must("systemctl kill --signal=STOP isos")?;
     says(witness, "belay status", "does not fence the host")?;
     sleep(PAST_TIMEOUT);
