@@ -152,9 +152,11 @@ fn masked(text: &str, width: fn(usize) -> usize, purpose: Purpose) -> String {
     shown
 }
 
-/// Whether a word in a log is a service or a quoted name, as opposed to a key with a value, such as `"password": "a"`.
+/// Whether a word in a log is a service or a quoted name, as opposed to a key with a value, such as `"password": "a"` or
+/// `['--password', 'a']`.
 fn is_only_mentioned(name: &str, after: &str) -> bool {
-    let ends_quotation = |next: &str| !name.ends_with(':') && !next.trim_start().starts_with([':', '=']);
+    let is_key = name.starts_with('-') || name.ends_with(':');
+    let ends_quotation = |next: &str| !is_key && !next.trim_start().starts_with([':', '=', '"', '\'']);
     name.starts_with("vm:")
         || name.starts_with("service:")
         || after.strip_prefix(['"', '\'']).is_some_and(ends_quotation)
@@ -335,7 +337,9 @@ mod tests {
     fn a_log_keeps_the_names_of_vms_and_loses_its_passwords() {
         let harmless = "domain 'keycloak' is gone\nvm:passbolt: 'vda' is full";
         assert_eq!(mask_output(harmless), harmless);
-        for line in ["password=s3", r#"{"password": "s3"}"#, "bad password 's3'", "token:'s3'"] {
+        let in_lists = ["['--password', 's3']", r#""password" "s3""#];
+        for line in ["password=s3", r#"{"password": "s3"}"#, "bad password 's3'", "token:'s3'"].iter().chain(&in_lists)
+        {
             assert!(!mask_output(line).contains("s3"), "{line}");
         }
     }

@@ -34,8 +34,12 @@ pub fn is_secret(attribute: &str) -> bool {
 /// short words. A key in base64 can begin like a path.
 #[must_use]
 pub fn may_be_secret(value: &str) -> bool {
-    let is_path = value.starts_with('/') && !value.contains(['+', '=']);
-    value.len() >= 6 && !is_path && value.parse::<IpAddr>().is_err()
+    value.len() >= 6 && !is_path(value) && value.parse::<IpAddr>().is_err()
+}
+
+/// A secret in base64 can begin with a slash too.
+fn is_path(value: &str) -> bool {
+    value.starts_with('/') && !value.contains(['+', '='])
 }
 
 /// Whether a character can be part of the name of an attribute or option.

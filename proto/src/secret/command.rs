@@ -1,7 +1,7 @@
 //! Finds the passwords in a shell command, such as a `status_program`. Each program has its own options, so this can only go by
 //! common conventions.
 
-use super::{inside, is_name, is_secret, may_be_secret};
+use super::{inside, is_name, is_path, is_secret, may_be_secret};
 
 /// The short options that take a password in `mysql`, `sshpass`, `sqlcmd`, `redis-cli` and `ldapsearch`.
 const PASSWORD_OPTIONS: [&str; 4] = ["-p", "-P", "-a", "-w"];
@@ -35,7 +35,8 @@ pub fn in_command(command: &str) -> Vec<String> {
 pub fn doubtful_in_command(command: &str) -> Vec<String> {
     let words = words(command, NESTING_MAX);
     let single = words.iter().filter(|word| !word.contains(char::is_whitespace) && !word.contains("://"));
-    let values = single.map(|word| word.split_once('=').map_or(word.as_str(), |(_, value)| value));
+    // Equals signs at the end are the padding of base64.
+    let values = single.map(|word| word.trim_end_matches('=').find('=').map_or(word.as_str(), |at| &word[at + 1..]));
     let is_doubtful =
         |value: &&str| may_be_secret(value) && value.contains(|c: char| c.is_numeric() || c.is_uppercase());
     values.filter(is_doubtful).map(str::to_owned).collect()
@@ -47,7 +48,7 @@ fn secret_after<'a>(option: &str, value: &'a str) -> Option<&'a str> {
     }
     if PASSWORD_OPTIONS.contains(&option) {
         // Other programs use the same letters for a port, a timeout or a path.
-        return (value.parse::<u16>().is_err() && !value.starts_with('/')).then_some(value);
+        return (value.parse::<u16>().is_err() && !is_path(value)).then_some(value);
     }
     let is_option_or_header = option.starts_with('-') && !option.contains('=') || option.ends_with(':');
     (is_option_or_header && is_secret(option) || ["Bearer", "Basic"].contains(&option)).then_some(value)
@@ -94,6 +95,12 @@ mod tests {
         ] {
             assert!(in_command(command).contains(&"sesäme".to_owned()), "{command}");
         }
+    }
+
+    #[test]
+    fn a_password_in_base64_is_neither_a_path_nor_an_assignment() {
+        assert_eq!(in_command("redis-cli -a /Zx8+k3Q ping"), ["/Zx8+k3Q"]);
+        assert_eq!(doubtful_in_command("check monitor U2VzYW1lMQ=="), ["U2VzYW1lMQ=="]);
     }
 
     #[test]
