@@ -43,7 +43,7 @@ fn inactive(shown: &str) -> Option<InactiveUnit> {
             (_, "failed") => InactiveState::Failed,
             _ => return None,
         };
-        let rank = (state != InactiveState::Failed, property("UnitFileState=") != Some("enabled"));
+        let rank = (property("UnitFileState=") != Some("enabled"), state != InactiveState::Failed);
         units.push((rank, InactiveUnit { name: property("Id=")?.to_owned(), state }));
     }
     units.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, unit)| unit)
@@ -66,6 +66,11 @@ mod tests {
         assert_eq!(
             found(masked, ["loaded", "inactive", "enabled"]),
             Some(("virtqemud".into(), InactiveState::Stopped))
+        );
+        assert_eq!(
+            found(["loaded", "failed", "disabled"], ["loaded", "inactive", "enabled"]),
+            Some(("virtqemud".into(), InactiveState::Stopped)),
+            "starting libvirtd would switch the host to the other daemon"
         );
         assert_eq!(found(masked, ["loaded", "active", "enabled"]), None);
         assert_eq!(found(absent, absent), None);
