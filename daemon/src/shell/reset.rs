@@ -124,10 +124,8 @@ impl Shell {
         let state = self.node.state();
         let services = state.config().into_iter().flat_map(|config| config.services.values());
         let uris = services.filter_map(|service| service.kind.agent_uri()).chain([&self.settings.hypervisor]);
-        // No other host starts an unprotected VM. Any other domain may be a protected one, perhaps under another name.
-        let own = state.member_statuses(self.node.identity().node).into_iter().filter(|member| member.local);
         let (uris, spared) =
-            (uris.cloned().collect(), own.flat_map(|own| own.unmanaged_vms).map(|vm| vm.name).collect());
+            (uris.cloned().collect(), state.domains_that_may_outlive_watchdog(self.node.identity().node));
         std::thread::spawn(move || outlived::kill_vms(&uris, &spared));
         let text = "the watchdog has failed to reset this host, so belayd kills the protected VMs here, which other hosts may \
                     start now. If services run here, switch this host off at once. Test the device with: belayd --test-watchdog";

@@ -148,6 +148,15 @@ fn a_vm_that_runs_under_another_name_can_start_on_no_host() {
 }
 
 #[test]
+fn a_host_that_outlives_its_watchdog_does_not_spare_a_renamed_vm() {
+    let mut cluster = cluster();
+    runs_as_shop(&mut cluster, ONE);
+    assert_eq!(cluster.state.domains_that_may_outlive_watchdog(ONE), ["shop".to_owned()].into());
+    define(&mut cluster, with_the_uuid("a"), 1);
+    assert_eq!(cluster.state.domains_that_may_outlive_watchdog(ONE), [].into());
+}
+
+#[test]
 fn a_vm_gets_a_new_name_only_when_it_loses_the_old_one() {
     let mut cluster = cluster();
     define(&mut cluster, with_the_uuid("a"), 1);

@@ -3,9 +3,10 @@
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_engine::life::Phase;
 use belay_engine::work::WorkKind;
-use belay_proto::ServiceName;
 use belay_proto::disk_claims::{DiskClaim, DiskClaims, DomainClaims};
 use belay_proto::entry::{ClusterRequest, ServiceRequest, What, WorkOutcome};
+use belay_proto::{ServiceName, UnmanagedVm};
+use std::collections::BTreeMap;
 
 fn b() -> ServiceName {
     ServiceName::vm("b").unwrap()
@@ -124,6 +125,16 @@ fn a_removed_vm_keeps_its_disk_until_its_host_reports_its_end() {
     assert!(has_alarm(&cluster, "the unprotected VM a on node2"));
     cluster.apply(TWO, What::UnprotectedDisks { claims: DomainClaims::default() });
     assert!(starts(cluster.pass(10), &b(), &disk));
+}
+
+#[test]
+fn a_host_that_outlives_its_watchdog_does_not_spare_a_domain_on_the_disk_of_a_protected_vm() {
+    let mut cluster = pair(true);
+    let domains = ["copy", "toy"].map(|name| (name.to_owned(), UnmanagedVm { name: name.to_owned(), size: None }));
+    cluster.apply(ONE, What::Unprotected { domains: BTreeMap::from(domains).into() });
+    let claims = lun("/copy", true).iter().map(|claim| (claim.clone(), "copy".to_owned())).collect();
+    cluster.apply(ONE, What::UnprotectedDisks { claims: DomainClaims::new(claims) });
+    assert_eq!(cluster.state.domains_that_may_outlive_watchdog(ONE), ["toy".to_owned()].into());
 }
 
 #[test]

@@ -23,6 +23,7 @@ use belay_config::model::WatchdogUse;
 use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Rule, Span};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// How old the proof may be with which a host feeds its watchdog.
 pub const FED_WITHIN: Span = Span::millis(1500);
@@ -57,6 +58,25 @@ pub(crate) fn reset_within(record: &NodeRecord) -> Option<Span> {
 }
 
 impl State {
+    /// The domains that a host may keep running if its watchdog fails to reset it, because no other host starts them or uses their
+    /// disks. An unmanaged domain is not among them if it is a protected VM under another name, or has a disk of one.
+    #[must_use]
+    pub fn domains_that_may_outlive_watchdog(&self, host: NodeId) -> BTreeSet<String> {
+        let Some(node) = self.membership.get(host) else { return BTreeSet::new() };
+        let mut domains: BTreeSet<_> = node.unmanaged_vms(&self.context).iter().map(|vm| vm.name.clone()).collect();
+        for (_, record) in self.services.iter() {
+            for (_, domain) in self.overview().renamed(record).filter(|(at, _)| *at == host) {
+                domains.remove(domain);
+            }
+        }
+        for (claim, domain) in node.unprotected_disks.iter() {
+            if claim.conflicts_in(&self.services.index().disks).next().is_some() {
+                domains.remove(domain);
+            }
+        }
+        domains
+    }
+
     /// Whether a member has an armed watchdog or has to arm it, so that all members must tell each other whom they count on.
     pub(crate) fn uses_watchdogs(&self) -> bool {
         self.membership
