@@ -259,6 +259,8 @@ rules! {
         DeadAgentsTakeNoServices,
         /// Checks that had found a problem were repeated only after 15 minutes.
         ChecksBackOff,
+        /// With `two_node`, a late report from a discarded history made the cluster ignore the checks of that host.
+        ChecksOfOtherHistoriesAreIgnored,
         /// No event said why a restart took place on another host, and one said "1 restarts".
         RecoveriesAreExplained,
     }

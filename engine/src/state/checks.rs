@@ -137,8 +137,12 @@ impl HostCheck {
 impl State {
     /// A host has checked its VMs.
     pub(super) fn apply_check(&mut self, from: NodeId, round: u64, found: Option<&Vec<Found>>) {
+        // Two hosts that were apart have each counted their own rounds. A late report from the history that was discarded can be ahead
+        // of this one, and would make all further reports of its host look outdated.
+        let is_foreign = |round| round > self.checks.round && self.context.has(Rule::ChecksOfOtherHistoriesAreIgnored);
         // A report may arrive again, after a later one.
-        let Some(record) = self.membership.get(from).filter(|record| record.check.round <= round) else { return };
+        let is_news = |last: u64| !is_foreign(round) && (last <= round || is_foreign(last));
+        let Some(record) = self.membership.get(from).filter(|record| is_news(record.check.round)) else { return };
         let mut found = found.cloned().unwrap_or_else(|| record.check.found.clone());
         for found in &mut found {
             found.vms.sort();

@@ -53,6 +53,16 @@ fn hosts_check_after_a_change_at_night_on_request_and_when_they_join() {
 }
 
 #[test]
+fn a_report_from_a_discarded_history_does_not_outrank_later_ones() {
+    let mut cluster = Cluster::new();
+    let round = cluster.ordered(ONE).unwrap();
+    cluster.apply(ONE, What::Checked { round: round + 2, found: None });
+    cluster.reborn(&[ONE, TWO, THREE]);
+    cluster.checked(ONE, None);
+    assert_eq!(cluster.ordered(ONE), None, "belay patch would wait for this check for ever");
+}
+
+#[test]
 fn a_vm_whose_unit_is_active_on_one_host_is_unprotected() {
     let mut cluster = Cluster::with("requires_units='dlm'");
     for node in [ONE, TWO, THREE] {

@@ -32,7 +32,7 @@ const REPORT_MAX: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     round: Option<Round>,
-    /// The last round that was reported.
+    /// The round whose report is on its way.
     reported: u64,
     /// How many rounds have begun here. One that is withdrawn and ordered again counts twice, so its old answers fit no more.
     runs: u64,
@@ -71,6 +71,10 @@ pub(super) enum Step {
 impl Checks {
     /// Takes the present order. A newer round replaces an older one.
     pub(super) fn assign(&mut self, now: Moment, order: Option<&Arc<CheckOrder>>) {
+        if order.is_none() {
+            // With two hosts, the history that has the report can be discarded, and the other one may order the same round.
+            self.reported = 0;
+        }
         let Some(order) = order.filter(|order| order.round != self.reported) else {
             self.round = None;
             return;

@@ -174,6 +174,16 @@ fn no_check_begins_while_vms_are_started() {
 }
 
 #[test]
+fn a_round_is_repeated_only_if_the_cluster_has_lost_its_report() {
+    let mut host = Host::new();
+    assert!(round(&mut host, order(1, Vec::new())).1.is_some());
+    assert_eq!(round(&mut host, order(1, Vec::new())).1, None, "the report is on its way");
+    host.assignments.check = None;
+    host.driver.step(host.now, VmEvent::Assigned(host.assignments.clone()));
+    assert!(round(&mut host, order(1, Vec::new())).1.is_some());
+}
+
+#[test]
 fn a_round_that_was_withdrawn_and_is_ordered_again_ignores_the_answers_of_its_first_run() {
     let mut host = Host::new();
     host.assignments.check = Some(order(1, Vec::new()).into());
