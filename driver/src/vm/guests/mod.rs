@@ -99,6 +99,7 @@ impl GuestWatch {
         let guest = self.guests.entry(assigned.service.clone()).or_insert_with(new);
         let former = std::mem::replace(&mut guest.order, order.clone());
         (guest.epoch, guest.state, guest.uri) = (assigned.epoch, assigned.state, uri.to_owned());
+        guest.is_paused = assigned.paused;
         if guest.is_ignored() || former.action == GuestHang::Ignore || former.timeout != order.timeout {
             guest.boots(now);
         } else if former.program != order.program || order.program.is_none() {

@@ -40,6 +40,8 @@ pub(super) struct Watched {
     pub(super) uri: String,
     pub(super) epoch: OwnershipEpoch,
     pub(super) state: ServiceState,
+    /// Whether the cluster believes that the guest is paused.
+    pub(super) is_paused: bool,
     pub(super) order: AssignedGuest,
     pub(super) signs: Signs,
     pub(super) program: ProgramRuns,
@@ -59,6 +61,7 @@ impl Watched {
             uri,
             epoch: OwnershipEpoch::default(),
             state: ServiceState::Started,
+            is_paused: false,
             signs: Signs::new(now, boots, order.hang),
             program: ProgramRuns::new(now, order.hang),
             read_at: None,
@@ -188,6 +191,8 @@ impl Watched {
                 return Some(format!("there is no screenshot: {}", answer.err()?));
             }
             (Question::Program, Ok(Answer::ProgramEnded { failure: None })) => self.program.succeeded(),
+            // If the guest resumes right afterwards and that event is lost, the next reading would count this failure against it.
+            (Question::Program, Ok(Answer::ProgramEnded { .. })) if self.is_paused => {}
             (Question::Program, Ok(Answer::ProgramEnded { failure: Some(failure) })) => {
                 return self.program.has_failed(now, self.times()).then(|| format!("status_program fails: {failure}"));
             }
