@@ -11,7 +11,7 @@ use crate::state::decision::{Cause, Decision, Draft, HostOrder};
 use crate::state::membership::record::{NodeRecord, Readiness, ReadyFor};
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use belay_proto::{NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, Rule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -79,7 +79,11 @@ pub(super) fn waits(
     let is_asked =
         record.unanswered.contains(&host) || record.suspects.contains(&host) || record.extra_copies.contains_key(&host);
     let has_process = overview.may_have_process(node, name);
+    let has_copy = record.extra_copies.get(&host).is_some_and(|copy| *copy != ExtraCopy::BeingStopped);
+    let works_there = has_copy && node.running.contains(name) && overview.context.has(Rule::FencingIsWeighed);
     match record.phase {
+        // It is not down: Belay only cannot adopt its guest before libvirt answers.
+        Phase::Stopped { .. } | Phase::Seeking { then: None, .. } if works_there => false,
         Phase::Stopped { .. } => {
             record.needs_host() && (is_asked || matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
         }
