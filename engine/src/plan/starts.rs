@@ -118,10 +118,14 @@ pub(super) fn decide(draft: &mut Draft<'_>, name: &ServiceName, order: ServiceOr
         }
         _ => false,
     };
+    // The host of a VM that waits for a lock has free turns, so a later start can go there and make another host the better one.
+    let waits_for_lock = draft.service(name).is_some_and(ServiceRecord::waits_for_lock);
+    let may_change = waits_for_lock || matches!(order, ServiceOrder::Wait(_));
     // A new configuration may change the words.
     if context.configured == context.index || !draft.service(name).is_some_and(is_known) {
         draft.decide(Decision::Service(name.clone(), order), Cause::Before);
-    } else if matches!(order, ServiceOrder::Wait(_)) {
+    }
+    if may_change {
         draft.note_wait();
     }
 }
