@@ -30,11 +30,18 @@ fn due(state: &State) -> Option<Timestamp> {
     state.fencing().asked_for().filter_map(|node| state.fencing().leaves_ring_until(node)).min()
 }
 
+/// An agent may have sent its command, or the host's watchdog may be about to expire.
+fn disarmed_words(state: &State) -> String {
+    let warns = state.protocol().has(Rule::AvertedFencingSaysWhy);
+    let warning = if warns { "; it may still go off if its fencing had begun" } else { "" };
+    format!("the cluster was disarmed meanwhile{warning}")
+}
+
 /// How a request ends, if it does now.
 fn end(state: &State, node: NodeId) -> Option<FenceEnd> {
     let (victim, until) = (state.fencing().victim(node), state.fencing().leaves_ring_until(node));
     let failure = victim.and_then(|victim| victim.last_failure.clone());
-    let failure = failure.or_else(|| state.disarmed().map(|_| "the cluster was disarmed meanwhile".to_owned()));
+    let failure = failure.or_else(|| state.disarmed().map(|_| disarmed_words(state)));
     match (state.overview().membership.standing(node), failure, until) {
         (Some(Standing::Down(proof)), ..) => Some(FenceEnd::Down(proof.clone())),
         (_, Some(failure), _) => Some(FenceEnd::Failed(failure)),

@@ -4,11 +4,14 @@
 use crate::sim::{Host, Sim};
 use crate::world::resource_orders::Stage;
 use belay_proto::NodeId;
+use belay_proto::entry::{ClusterRequest, Request};
 
 /// Within this time Belay learns that a trouble is over, and ends what it has begun because of it.
 const NOTICED_WITHIN_MS: u64 = 15_000;
 /// How often to look for troubles that no event of the world begins or ends.
 const LOOK_EVERY_MS: u64 = 1000;
+/// A host needs a heartbeat to become a member again, and another one to learn that the others count on it.
+const LEASE_RETURNS_WITHIN_MS: u64 = 2500;
 
 impl Sim {
     /// Notes which hosts have a trouble now.
@@ -53,7 +56,12 @@ impl Sim {
 
     /// A watchdog is about to reset its host.
     pub(crate) fn check_reset(&mut self, host: NodeId) {
-        if self.is_known_as_healthy(host) && !self.is_to_be_fenced_on_request(host) {
+        // A request to fence a host ends its lease. If the request is taken back at the last moment, no program can renew the lease
+        // in time, and the answer says that the host may still go off.
+        let fence = Request::Cluster(ClusterRequest::Fence { node: host });
+        let mut asked = self.facts.requests.values().filter(|asked| asked.request == fence && asked.answer.is_some());
+        let is_too_late = asked.any(|asked| asked.answered_ms + LEASE_RETURNS_WITHIN_MS > self.now);
+        if self.is_known_as_healthy(host) && !self.is_to_be_fenced_on_request(host) && !is_too_late {
             self.report_violation("S11", format!("the watchdog of node{host} resets it, although it is healthy"));
         }
     }
