@@ -5,7 +5,7 @@ use crate::state::membership::record::NodeRecord;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
 use belay_proto::serving::Serving;
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, ServiceName, Timestamp};
 
 /// The status in one line. It takes no text about any service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Node {
     pub fn status(&self, now: Now) -> Status {
         let (replica, state, quorate) = (&self.replica, self.state(), self.quorate());
         let alarms = self.alarms(now);
-        let mut members = state.member_statuses(replica.me());
+        let mut members = state.member_statuses_at(replica.me(), self.shown_time(now));
         for member in &mut members {
             // The state contains the members of the last quorate view. Without quorum, only the ring knows the present
             // ones.
@@ -97,12 +97,15 @@ impl Node {
         if self.chores.leaving.has_begun() { Phase::Leaving } else { self.replica.phase() }
     }
 
+    /// Without quorum, the state says nothing about the time since its last entry.
+    fn shown_time(&self, now: Now) -> Timestamp {
+        if self.quorate() { self.replica.time(now) } else { self.state().time() }
+    }
+
     /// What needs an administrator, the most urgent first.
     fn alarms(&self, now: Now) -> Vec<Alarm> {
         let mut alarms = Vec::from_iter(self.chores.file.alarm(&self.replica));
-        // Without quorum, the state says nothing about the time since its last entry.
-        let time = if self.quorate() { self.replica.time(now) } else { self.state().time() };
-        alarms.extend(self.state().alarms_at(time));
+        alarms.extend(self.state().alarms_at(self.shown_time(now)));
         // The first host of the morning still has the state of the night.
         if self.quorate() {
             alarms.extend(self.state().shutdown_alarm());

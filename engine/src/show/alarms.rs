@@ -49,6 +49,7 @@ impl State {
         alarms.extend(vms::disk_alarms(overview));
         alarms.extend(super::trees::alarms(overview));
         alarms.extend(fencing::victim_alarms(self));
+        alarms.extend(super::daemon_grace::alarms(self, now));
         alarms.extend(fencing::watchdog_alarms(overview));
         alarms.extend(fencing::unproven_alarms(overview));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
@@ -60,7 +61,7 @@ impl State {
         alarms.extend(super::patch::alarm(self));
         alarms.extend(cluster::renewal_alarm(self));
         for (id, record) in membership.missing(context).filter(|(id, _)| !fencing::has_failed(self.fencing(), *id)) {
-            let (name, detail) = (context.node_name(id), member_detail(self, id, record));
+            let (name, detail) = (context.node_name(id), member_detail(self, id, record, now));
             let detail = if detail.is_empty() { "switch it on, or start belayd there".to_owned() } else { detail };
             let text =
                 format!("{name} has been missing for more than {LONG_MISSING}{}: {detail}", fencing::quorum_risk(self));

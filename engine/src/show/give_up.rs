@@ -6,7 +6,7 @@ use belay_proto::text::several;
 use belay_proto::{NodeId, Rule, Span, Timestamp};
 use std::collections::BTreeSet;
 
-const PREVENT: &str = "To prevent that: belay disarm --for 1h --reason repair";
+pub(super) const PREVENT: &str = "To prevent that: belay disarm --for 1h --reason repair";
 
 /// What Belay is going to do about a member. `None` if this fault keeps no service down.
 pub(super) fn outlook(state: &State, host: NodeId, fault: Fault, now: Timestamp) -> Option<String> {
@@ -25,7 +25,9 @@ fn words(state: &State, host: NodeId, case: &Case<'_>, now: Timestamp) -> String
         Vec::from_iter(case.bystanders.iter().filter(|it| it.spares_host == spares_host).map(|it| it.name.clone()))
     };
     let (protected, at_risk) = (names(true), names(false));
-    let evacuation = state.node(host).and_then(|node| node.evacuation.as_ref());
+    let has_failed = state.node(host).and_then(|node| node.evacuation.as_ref()).is_some_and(|it| it.has_failed);
+    let staying = case.bystanders.iter().filter(|it| it.is_left_alone || has_failed || case.is_hopeless());
+    let staying = Vec::from_iter(staying.filter(|it| it.spares_host).map(|it| it.name.clone()));
     let force = format!("Repair the fault, or end everything on that host with: belay fence {name}");
     let gain = match case.gain {
         Err(
@@ -36,8 +38,8 @@ fn words(state: &State, host: NodeId, case: &Case<'_>, now: Timestamp) -> String
             | NoGain::StorageNeedsHost),
         ) => return format!("Belay does not fence {name} for {down}, because {}", reason(why)),
         Err(why) => return format!("Belay does not fence {name} for {down}, because {}. {force}", reason(why)),
-        Ok(_) if case.is_hopeless() || !protected.is_empty() && evacuation.is_some_and(|it| it.has_failed) => {
-            let left = several(&protected);
+        Ok(_) if !staying.is_empty() => {
+            let left = several(&staying);
             return format!(
                 "Belay does not fence {name} for {down}, because that would kill {left}, which cannot leave. {force}"
             );

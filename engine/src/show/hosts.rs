@@ -102,7 +102,12 @@ pub(super) fn hanging_storage_alarms(state: &State, now: Timestamp) -> impl Iter
         state.overview().membership.iter().filter(|(_, record)| record.in_view() && record.hanging_storage.hangs());
     hosts.map(move |(id, NodeRecord { hanging_storage: hanging, .. })| {
         let (name, outlook) = (state.node_name(id), outlook(state, id, Fault::Storage, now));
-        let next = outlook.as_deref().unwrap_or("Repair the storage; Belay does not fence the host for this");
+        let repair = if hanging.services.is_empty() {
+            "A guest cannot write while the target of its backup hangs. Repair the storage"
+        } else {
+            "Repair the storage"
+        };
+        let next = outlook.clone().unwrap_or_else(|| format!("{repair}; Belay does not fence the host for this"));
         let vms = hanging.services.keys().chain(hanging.other_files.keys());
         let mut alarm = AlarmKind::StorageHangs.alarm(format!("{}. {next}", hanging.words(&name))).on([name]).of(vms);
         if outlook.is_none() {

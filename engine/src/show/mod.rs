@@ -4,6 +4,7 @@ mod alarms;
 mod checks;
 mod cluster;
 mod corosync;
+mod daemon_grace;
 mod disk_locks;
 mod fencing;
 mod forecast;

@@ -10,13 +10,18 @@ use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply
 use belay_proto::entry::Departure;
 use belay_proto::guest::{Crashes, Screenshot};
 use belay_proto::migration::MigrationStatus;
-use belay_proto::{NodeId, Rule, ServiceName, ServiceState};
+use belay_proto::{NodeId, Rule, ServiceName, ServiceState, Timestamp};
 use std::collections::BTreeMap;
 
 impl State {
     /// All members, ascending by id.
     #[must_use]
     pub fn member_statuses(&self, me: NodeId) -> Vec<MemberStatus> {
+        self.member_statuses_at(me, self.time())
+    }
+
+    /// The same at a later moment. The state's time stands still while the cluster waits.
+    pub(crate) fn member_statuses_at(&self, me: NodeId, now: Timestamp) -> Vec<MemberStatus> {
         let membership = self.overview().membership;
         let mut used_mib: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (_, record, service) in self.overview().configured_services() {
@@ -27,7 +32,7 @@ impl State {
             }
         }
         let used = |id| used_mib.get(&id).copied().unwrap_or_default();
-        membership.iter().map(|(id, record)| member_status(self, id, record, me, used(id))).collect()
+        membership.iter().map(|(id, record)| member_status(self, id, record, me, used(id), now)).collect()
     }
 
     /// All services, in byte order of their names.
@@ -49,7 +54,14 @@ impl State {
     }
 }
 
-fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, used_mib: u64) -> MemberStatus {
+fn member_status(
+    state: &State,
+    id: NodeId,
+    record: &NodeRecord,
+    me: NodeId,
+    used_mib: u64,
+    now: Timestamp,
+) -> MemberStatus {
     let context = state.overview().context;
     MemberStatus {
         id,
@@ -60,7 +72,7 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
         state: record.standing.shown(),
         mode: record.mode,
         since: Some(state.date(record.since)),
-        detail: member_detail(state, id, record),
+        detail: member_detail(state, id, record, now),
         fenced: record.fenced.map(|at| state.date(at)),
         unprotected: state.unprotected(id, record),
         agent_output: super::fencing::agent_output(state.overview(), id),
@@ -71,9 +83,9 @@ fn member_status(state: &State, id: NodeId, record: &NodeRecord, me: NodeId, use
     }
 }
 
-pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> String {
+pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now: Timestamp) -> String {
     let Overview { context, membership, .. } = state.overview();
-    if let Some(words) = state.fencing().victim_words(context, membership, id) {
+    if let Some(words) = state.fencing().victim_words(context, membership, id, now) {
         return words;
     }
     if let Some(words) = state.fencing().switch_on_words(context, id) {
@@ -86,6 +98,8 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
     if let Some(evacuation) = &record.evacuation {
         let next = if evacuation.has_failed {
             "it is not fenced while something works there"
+        } else if context.has(Rule::FencingIsWeighed) {
+            "all else leaves, and then it is fenced unless something that works has to stay"
         } else {
             "all else leaves, and then it is fenced"
         };
@@ -106,7 +120,10 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord) -> S
         Standing::Online if !record.has_reported() => "its hypervisor has not answered yet".into(),
         Standing::Down(proof) => proof.words().into(),
         Standing::Leaving { how: Departure::Keep } => "leaving, its VMs keep running".into(),
-        Standing::Leaving { how: Departure::RingStops } => "corosync stops there, its VMs keep running".into(),
+        Standing::Leaving { how: Departure::RingStops } => {
+            "corosync stops there; its VMs keep running, but it is fenced unless corosync returns within daemon_grace"
+                .into()
+        }
         Standing::Leaving { .. } => state.overview().leaving_words(id),
         Standing::Left { stopped: true } => "left, no VM runs there".into(),
         Standing::Left { stopped: false } => "left, its VMs running without supervision".into(),

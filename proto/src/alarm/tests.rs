@@ -44,7 +44,8 @@ fn an_alarm_of_a_newer_daemon_is_read_and_keeps_its_commands() {
 const NAMES: &str = "
     authkey-differs authkey-missing cluster-disarmed cluster-shuts-down config-edited config-not-written config-refused
     corosync-conf-differs corosync-conf-not-used corosync-conf-outdated decision-refused definition-differs
-    definition-missing disabled-vm-runs disk-locked failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong fencing-unproven
+    definition-missing disabled-vm-runs disk-locked failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong
+    fencing-announced fencing-unproven
     frozen-guest-stands-still frozen-vm-has-copy guest-disk-failed guest-disk-full guest-got-disk-error guest-hangs
     guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-hardware
     host-has-first-release host-is-older host-left-out host-lost-state host-missing host-network host-not-fenced

@@ -21,6 +21,8 @@ pub(crate) struct Bystander {
     pub(crate) name: String,
     /// It is on its way to another host, or waits for its turn.
     pub(super) is_leaving: bool,
+    /// Belay never moves it, because it is frozen, unmanaged, or a copy that was started by hand.
+    pub(crate) is_left_alone: bool,
     /// It cannot migrate, because libvirt does not answer.
     pub(super) needs_libvirt: bool,
     /// The host is not fenced while it is there. Otherwise it only gets the time of the evacuation.
@@ -45,8 +47,8 @@ pub(super) fn on(overview: Overview<'_>, host: NodeId, outages: &[Outage<'_>]) -
         there.into_iter().filter(|(name, it)| !down.contains(name) && may_work(overview, (host, node), name, it));
     let managed = working.map(|(name, record)| {
         let needs_libvirt = is_silent && !name.is_tree();
-        let stays =
-            record.frozen || !record.phase.may_run_on(host) || matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
+        let is_left_alone = record.frozen || !record.phase.may_run_on(host);
+        let stays = is_left_alone || matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
         // Its disks may be on the failed service, so sparing the host for it would keep both down.
         let depends = reason.fault == Fault::FailedStop
             && !record.frozen
@@ -54,6 +56,7 @@ pub(super) fn on(overview: Overview<'_>, host: NodeId, outages: &[Outage<'_>]) -
         Bystander {
             name: name.to_string(),
             is_leaving: !stays && !needs_libvirt,
+            is_left_alone,
             needs_libvirt,
             spares_host: !insists && !depends,
         }
@@ -61,6 +64,7 @@ pub(super) fn on(overview: Overview<'_>, host: NodeId, outages: &[Outage<'_>]) -
     let unmanaged = unmanaged(overview, node).into_iter().map(|domain| Bystander {
         name: clean(domain),
         is_leaving: false,
+        is_left_alone: true,
         needs_libvirt: is_silent,
         spares_host: !insists,
     });

@@ -419,7 +419,13 @@ impl Fencing {
     }
 
     /// The progress of fencing a host. Its alarm says why that fails, and what an administrator can do.
-    pub(crate) fn victim_words(&self, context: &Context, membership: &Membership, node: NodeId) -> Option<String> {
+    pub(crate) fn victim_words(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        node: NodeId,
+        now: Timestamp,
+    ) -> Option<String> {
         let victim = self.victims.get(&node)?;
         if victim.no_method {
             return Some("no fence method".to_owned());
@@ -435,12 +441,12 @@ impl Fencing {
             (Some(Attempt { reset_at: Some(at), by, .. }), _) => format!(
                 "being fenced by {}; its own watchdog resets it in {} at the latest",
                 context.node_name(*by),
-                at.since(context.time)
+                at.since(now)
             ),
             (Some(attempt), None) => format!("being fenced by {}", context.node_name(attempt.by)),
             (Some(attempt), Some(_)) => format!("{failed}, {} tries again", context.node_name(attempt.by)),
             (None, Some(_)) => failed,
-            (None, None) => format!("to be fenced in {}", victim.not_before.since(context.time)),
+            (None, None) => format!("to be fenced in {}", victim.not_before.since(now)),
         })
     }
 }

@@ -1,0 +1,38 @@
+//! The alarm before Belay fences a host that is probably running, because its `belayd` or its corosync stays away.
+
+use super::give_up::PREVENT;
+use crate::overview::Overview;
+use crate::state::State;
+use crate::state::membership::record::Standing;
+use belay_proto::alarm::{Alarm, AlarmKind};
+use belay_proto::text::{clean, several};
+use belay_proto::{Span, Timestamp};
+
+/// An ordinary restart of either daemon is over by then, and must not wake anyone.
+const ALARM_AFTER: Span = Span::seconds(5);
+
+pub(super) fn alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alarm> {
+    let Overview { context, membership, services } = state.overview();
+    state.fencing().victims().filter_map(move |(id, victim)| {
+        let (record, name) = (membership.get(id)?, context.node_name(id));
+        let has_grace = victim.attempt.is_none() && victim.last_failure.is_none() && !victim.no_method;
+        if !has_grace || context.disarmed.is_some() || !(victim.since + ALARM_AFTER..victim.not_before).contains(&now) {
+            return None;
+        }
+        let daemon = match record.standing {
+            Standing::Lost { host_alive: true } => "belayd",
+            _ if record.announced.is_some() => "corosync",
+            _ => return None,
+        };
+        let protected = Vec::from_iter(services.on(id).map(|(service, _)| service));
+        let unmanaged = record.unmanaged_vms(context).into_iter().map(|vm| clean(&vm.name));
+        let guests = Vec::from_iter(protected.iter().map(ToString::to_string).chain(unmanaged));
+        let when = Span::seconds(victim.not_before.since(now).0.div_ceil(1000));
+        let sooner = if record.watchdog.timeout.is_some() { " Its watchdog may reset it sooner." } else { "" };
+        let text = format!(
+            "{daemon} on {name} is not running. Unless it is started, Belay will fence {name} in {when}, which kills {}.{sooner} {PREVENT}",
+            several(&guests)
+        );
+        (!guests.is_empty()).then(|| AlarmKind::FencingAnnounced.alarm(text).on([name]).of(protected))
+    })
+}
