@@ -99,13 +99,15 @@ impl Sim {
                 .any(|kind| self.alarm(kind, *id).is_some());
             has_no_device && !self.facts.guarded.contains(id) && is_told
         };
+        let has_no_daemon = |id: &NodeId| self.broken.get(id) == Some(&Broken::Daemon);
+        // A host that has rebooted without its daemon looks exactly like one whose watchdog has failed and whose link has
+        // returned. Only the daemon could report the boot id, so no program can safely start its VMs elsewhere.
+        let may_have_outlived_watchdog =
+            |id: &NodeId| self.sees_in_ring(through, *id) && is_named(id, "its watchdog should have reset it");
         let found = state.victims().map(|(id, _)| id).find(|id| {
             is_unreadable(id) && is_named(id, "each other's devices")
-                || self.broken.get(id) == Some(&Broken::Daemon) && is_named(id, "still answered")
-                // A host that has rebooted without its daemon looks exactly like one whose watchdog has failed and whose link has
-// returned. Only the daemon could report the boot id, so no program can safely start its VMs elsewhere.
-|| self.broken.get(id) == Some(&Broken::Daemon) && self.sees_in_ring(through, *id) && is_named(id, "its watchdog should have reset it")
-|| is_named(id, "was unfencing itself")
+                || has_no_daemon(id) && (is_named(id, "still answered") || may_have_outlived_watchdog(id))
+                || is_named(id, "was unfencing itself")
                 || has_no_proof(id)
         });
         let waiting = self.facts.to_confirm.take().filter(|id| self.hosts.get(id).is_some_and(|h| !h.powered));

@@ -32,6 +32,10 @@ impl Sim {
         if asked.sent == 1 {
             asked.cluster_time_ms = cluster_time_ms;
         }
+        if asked.answered_alone {
+            // The history with that answer may be lost. The request then takes effect again, after those that were sent since.
+            (asked.answer, asked.answered_ms) = (None, u64::MAX);
+        }
         asked.at.push(host);
         let event = Event::Submit { id: id.clone(), by: "root".to_owned(), request: request.clone() };
         self.node_event(host, event);

@@ -231,6 +231,8 @@ pub struct Sim {
     pub(crate) upgrades: bool,
     /// They change the configuration with commands.
     pub(crate) uses_commands: bool,
+    /// Each event about the end of a domain names its process. Otherwise a few do not, and those are no proof of an exit.
+    pub(crate) events_have_pids: bool,
     /// The newest protocol of the older build.
     pub(crate) older_protocol: belay_proto::Protocol,
     /// The newest protocol of the newer build.
@@ -310,6 +312,7 @@ impl Sim {
             after_faults: false,
             upgrades: false,
             uses_commands: false,
+            events_have_pids: false,
             older_protocol: belay_proto::Protocol::RELEASED,
             newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),

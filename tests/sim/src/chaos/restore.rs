@@ -11,7 +11,10 @@ use belay_proto::{ClusterRequest, NodeId, Protocol};
 impl Sim {
     /// Returns false if an invariant is broken.
     pub(crate) fn restore_a_backup(&mut self, rng: &mut Rng) -> bool {
-        let Some((_, state)) = self.member().filter(|_| self.newest_protocol >= Protocol::V0_3) else { return true };
+        if self.newest_protocol < Protocol::V0_3 {
+            return true;
+        }
+        let Some((_, state)) = self.member() else { return true };
         let (saved, shape) = (state.backup(), Shape { version: 2, ..self.shape.clone() });
         let empty =
             Shape { version: 1, vms: Vec::new(), services: Vec::new(), placement: String::new(), ..shape.clone() };
@@ -37,7 +40,9 @@ impl Sim {
             &ClusterRequest::PrepareRestore { backup: backup.clone(), services: saved.services.clone() }.into(),
         )?;
         (self.conf, self.conf_version, self.shape) = (shape.conf(), shape.version, shape);
-        if let Some(victim) = rng.pick(&self.ids()).filter(|_| rng.chance(50)) {
+        if let Some(victim) = rng.pick(&self.ids())
+            && rng.chance(50)
+        {
             self.after(
                 rng.range(0, 1500),
                 SimEvent::World(WorldEvent::PowerOff(victim, "loses power during a restore")),

@@ -238,6 +238,12 @@ impl Sim {
         if let What::Carried { vm, .. } = &record.entry.what {
             self.local_state.reported.insert(domain_of(vm).to_owned(), record.index);
         }
+        // The state that took a request may be lost, together with a clock that was hours ahead of the one that ages the answer.
+        if let What::Request { id, .. } = &record.entry.what
+            && let Some(asked) = self.facts.requests.get_mut(id)
+        {
+            asked.cluster_time_ms = asked.cluster_time_ms.min(record.entry.time.0);
+        }
         let Some(daemon) = self.daemon(host) else { return };
         let opens_term = matches!(record.entry.what, What::View(_));
         if !quorate && !daemon.node.quorate() {

@@ -27,6 +27,12 @@ impl Sim {
         }
     }
 
+    /// Whether the storage of a host answers again, and Belay may not know that yet.
+    pub(super) fn storage_has_just_returned(&self, host: NodeId) -> bool {
+        let hypervisor = self.hosts.get(&host).map(|h| &h.hypervisor).filter(|it| !it.has_storage_trouble());
+        hypervisor.is_some_and(|it| it.storage_changed > 0 && it.storage_changed + KNOWN_AFTER_MS > self.now)
+    }
+
     fn working_guest(&self, state: &State, victim: NodeId) -> Option<&String> {
         let hypervisor = &self.hosts.get(&victim)?.hypervisor;
         let insists = state.services().filter(|(_, record)| record.phase.may_run_on(victim)).any(|(name, record)| {
@@ -34,7 +40,7 @@ impl Sim {
             // `check_giving_up` knows the exceptions for a failed stop.
             vm.is_some_and(|vm| vm.self_fence) || record.tree.cost_a_host == Some(state.time())
         });
-        if insists || hypervisor.storage_changed + KNOWN_AFTER_MS > self.now && !hypervisor.has_storage_trouble() {
+        if insists || self.storage_has_just_returned(victim) {
             return None;
         }
         let is_to_end = |name: &str| {

@@ -1,7 +1,7 @@
 //! The faults of earlier releases. While the protocol of one is in force, the engine has to decide as that release does, so the checks
 //! excuse exactly these. Those that name no rule are faults of 0.1.0, and end with [`Protocol::ELECTORATE`].
 
-use crate::sim::Sim;
+use crate::sim::{Host, Sim};
 use belay_engine::life::Phase;
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
@@ -9,7 +9,7 @@ use belay_engine::state::membership::record::NodeRecord;
 use belay_engine::state::services::record::ServiceRecord;
 use belay_proto::entry::{ClusterRequest, Request, What};
 use belay_proto::history::{EventName, HistoryEvent};
-use belay_proto::{Code, NodeId, Protocol, Rule, ServiceName, Span};
+use belay_proto::{Code, Index, NodeId, Protocol, Rule, ServiceName, Span};
 
 /// In place of an invariant: the run ends, because the checks do not hold afterwards.
 pub(crate) const KNOWN_FAULT: &str = "a known fault of an earlier release";
@@ -117,6 +117,11 @@ impl Sim {
         let What::View(view) = &record.entry.what else { return };
         let lost = self.facts.last_committed.range(..record.term).filter(|(_, last)| **last >= record.index);
         let by_few: Vec<bool> = lost.map(|(term, _)| self.facts.terms_of_too_few.contains(term)).collect();
+        // The release 0.1.0 sets a newer store aside. If all hosts go back to it, no later version runs that could keep the state.
+        let is_set_aside = |h: &Host| h.disk.lost && h.disk.last() == Index(0);
+        if !by_few.is_empty() && self.begins_without(Protocol::ELECTORATE) && self.hosts.values().all(is_set_aside) {
+            return self.report_violation(KNOWN_FAULT, "all hosts have gone back to 0.1.0".into());
+        }
         let few_open = self.counts_too_few_hosts(host) && view.members.len() * 2 <= self.hosts.len();
         if !by_few.is_empty() && (few_open || !by_few.contains(&false)) {
             self.report_violation(KNOWN_FAULT, "hosts that have not joined have no votes, and entries are lost".into());

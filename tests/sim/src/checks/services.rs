@@ -10,7 +10,7 @@ use belay_engine::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::entry::{Seen, What, WorkOutcome};
 use belay_proto::resources::{Order, Presence};
 use belay_proto::tree::{Claim, Tree};
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, Rule, ServiceName};
 
 /// After this many milliseconds, the cluster knows what a member with an agent has.
 const KNOWN_AFTER: u64 = 20_000;
@@ -169,7 +169,11 @@ impl Sim {
             // One that is failed there could not be stopped either.
             let is_known = record.phase.may_run_on(victim) && !record.phase.is_stuck_on(victim)
                 || record.extra_copies.get(&victim) == Some(&ExtraCopy::Tolerated) && !other.is_tree();
-            is_known && !depends(state, other, name) && self.places(domain_of(other)).contains(&victim.0)
+            // A VM whose disk hangs is down already, and Belay needs some time to learn that it works again.
+            let is_down = state.protocol().has(Rule::FencingIsWeighed)
+                && !other.is_tree()
+                && (self.lacks_disk(victim, domain_of(other)) || self.storage_has_just_returned(victim));
+            is_known && !is_down && !depends(state, other, name) && self.places(domain_of(other)).contains(&victim.0)
         };
         let killed = state.services().find(is_killed);
         if let Some(what) =

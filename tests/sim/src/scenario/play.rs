@@ -309,7 +309,9 @@ impl<'a> Player<'a> {
             Event::LocksOutliveHosts(lease) => sim.disk_locks.lease_ms = Some(*lease),
             Event::RestoreStorage(host) => sim.set_storage_fault(*host, None),
             Event::Health(event) => event.happen(sim),
-            Event::EventsLost(lost) => sim.odds.event_lost = if *lost { 100 } else { 0 },
+            Event::EventsLost(lost) => {
+                (sim.odds.event_lost, sim.events_have_pids) = (if *lost { 100 } else { 0 }, !lost)
+            }
             Event::DamageStore(host) => sim.damage_store(*host)?,
             Event::FillDisk(host) => sim.fill_disk(*host, LONG),
             Event::HangDisk(host) => sim.stop_writes(*host, LONG, true),

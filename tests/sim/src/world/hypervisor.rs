@@ -418,7 +418,7 @@ impl Sim {
         self.trace.note(self.now, host, || format!("- {name} is gone ({why:?})"));
         let (name, witness) = (name.to_owned(), Witness::Pidfd);
         // Sometimes the agent learned of the domain too late to know its process.
-        let late = self.rng.chance(5) && self.broken.is_empty();
+        let late = self.rng.chance(5) && self.broken.is_empty() && !self.events_have_pids;
         let pid = (!late).then_some(domain.pid);
         self.send_agent_event(host, AgentEvent::Gone { name, why, pid, witness });
         self.review_storage(host);

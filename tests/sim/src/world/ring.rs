@@ -389,9 +389,10 @@ impl Sim {
 
     /// Proposes a message again, as a node does when it cannot know whether a change of membership lost it.
     pub(crate) fn duplicates(&mut self, host: NodeId, message: RingMessage) {
-        // A node repeats no request that it has answered. In another history, this one would fence a host a second time.
+        // A node repeats no request that it has answered. In another history, this one would fence a host a second time, or undo a
+        // later request. With two hosts, the history in which one of them answered alone can be lost.
         if let RingMessage::Entry(Entry { what: What::Request { id, request, .. }, .. }) = &message
-            && is_about_power(request)
+            && (is_about_power(request) || self.facts.requests.get(id).is_some_and(|asked| asked.answered_alone))
             && self.facts.requests.get(id).is_none_or(|asked| asked.at.is_empty())
             && self.daemon(host).is_some_and(|daemon| !daemon.node.state().knows_request(id))
         {
