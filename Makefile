@@ -87,12 +87,12 @@ distributions: ## the packages on Debian 13, with virtqemud, and with rpm (CI do
 	tests/fresh/host trixie
 	tests/fresh/modular
 	$(LAB) --ignored distributions/
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs storage:lvm storage:drbd
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs storage:lvm storage:drbd patch-ceph
 machines: MACHINES_13 ?= storage:lvm gfs2
 machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, LVM and DRBD (slow; CI does not run it)
 ## MACHINES: the tests on the Debian of this machine. MACHINES_13: those on Debian 13
 # The namespaces keep all packets inside, and end everything with the test.
-	@packaging/install-prerequisites test
+	@packaging/install-prerequisites machines
 	@$(if $(filter debug,$(PROFILE)),$(CARGO) build --locked --workspace --bins,$(MAKE) --no-print-directory build)
 	@$(if $(MACHINES),$(call emulate,$(MACHINES),machines))
 	@$(if $(MACHINES_13),$(call emulate,$(MACHINES_13),machines-trixie,trixie))
