@@ -51,7 +51,7 @@ async fn agents_without_status_are_no_problem() {
         DeviceTarget { node: NodeId(2), name: "127.0.0.1".into(), device, fence_device, flaw: None }
     };
     let targets = work(&[&["fence_kdump", "fence_heuristics_ping"]]).devices.into_values().map(target).collect();
-    let devices = Some(DeviceOrder { targets, ..DeviceOrder::default() }.into());
+    let devices = Some(DeviceOrder { targets, version: 1, ..DeviceOrder::default() }.into());
     let (executor, mut reports) = agents.executor(agents.settings());
     executor.assign(&Assignments { devices, ..Assignments::default() });
     assert_eq!(reports.recv().await, Some(What::DevicesChecked { problems: Vec::new(), version: Some(1) }));
