@@ -134,10 +134,16 @@ fn with_old_client(cluster: &Cluster) -> Result<()> {
         if call.command.contains("varlink ") {
             continue;
         }
+        let is_listed = |line: &&str| line.strip_prefix("refuses ").is_some_and(|it| call.command.contains(it));
+        let listed = limits.iter().map(|limit| limit.line.as_str()).filter(is_listed).max_by_key(|line| line.len());
+        if matches!(call.kind, Kind::Until) && listed.is_some() {
+            // The old client would refuse each attempt, so the wait would never end.
+            run(cluster, call, &format!("{NEW_CLIENT}:$PATH"))?;
+            continue;
+        }
         let output = run(cluster, call, "$PATH").with_context(|| format!("differences so far:\n{differences}"))?;
         if output.stderr.contains(REFUSAL) && !output.ok() {
-            let is_listed = |line: &&str| line.strip_prefix("refuses ").is_some_and(|it| call.command.contains(it));
-            match limits.iter().map(|limit| limit.line.as_str()).filter(is_listed).max_by_key(|line| line.len()) {
+            match listed {
                 Some(line) => _ = unused.remove(line),
                 None => writeln!(differences, "\nthe client refuses: {}", call.command)?,
             }
