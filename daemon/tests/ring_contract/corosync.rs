@@ -5,7 +5,7 @@ use crate::member::Member;
 use crate::process::{Instruction, Report, RingKind, Role, now_ns};
 use crate::site::Site;
 use crate::stream;
-use belay_lab::netns::{Corosync, Lab};
+use belay_lab::netns::{Corosync, Lab, Totem};
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,15 +23,21 @@ const LAST_WORDS: usize = 40;
 pub(crate) struct Hosts {
     corosyncs: RefCell<BTreeMap<u32, Corosync>>,
     pub(crate) lab: Lab,
+    totem: Totem,
     _alone: MutexGuard<'static, ()>,
 }
 
 impl Hosts {
     pub(crate) fn new() -> Self {
+        Self::on_link(0)
+    }
+
+    fn on_link(link: u8) -> Self {
         let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         let hosts = Self {
             corosyncs: RefCell::default(),
             lab: Lab::start(3).expect("network namespaces: run as root"),
+            totem: Totem { token_ms: TOKEN_MS, link },
             _alone: alone,
         };
         (1..=3).for_each(|node| hosts.start_corosync(node));
@@ -39,7 +45,7 @@ impl Hosts {
     }
 
     fn start_corosync(&self, node: u32) {
-        let corosync = self.lab.start_corosync(node, TOKEN_MS).expect("package corosync is installed");
+        let corosync = self.lab.start_corosync(node, self.totem).expect("package corosync is installed");
         self.corosyncs.borrow_mut().insert(node, corosync);
     }
 
@@ -231,4 +237,12 @@ fn a_member_that_connects_while_corosync_installs_a_ring_gets_that_ring() {
     first.instruct(&Instruction::AnswerAsDevice { ring });
     assert!(ring_of(&late, &[1, 2]) >= ring);
     late.wait_quorum(true);
+}
+
+/// Belay configures only links 0 and 1, but a hand-written `corosync.conf` can use any number up to 7.
+#[test]
+fn a_host_that_answers_on_any_link_shows_a_sign_of_life() {
+    let site = Hosts::on_link(7);
+    let mut members = site.start_all();
+    assert_eq!(members[0].links_to(3), [(7, true)]);
 }

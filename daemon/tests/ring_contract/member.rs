@@ -171,13 +171,25 @@ impl Member {
 
     /// Asks the member's quorum probe.
     pub(crate) fn quorate(&mut self) -> bool {
+        self.ask(&Instruction::AskQuorate, |report| match report {
+            Report::Quorate(quorate) => Some(*quorate),
+            _ => None,
+        })
+    }
+
+    /// The number of each link to another host, and whether that host answers on it.
+    pub(crate) fn links_to(&mut self, to: u32) -> Vec<(u8, bool)> {
+        self.ask(&Instruction::AskLinks { to }, |report| match report {
+            Report::Links(links) => Some(links.clone()),
+            _ => None,
+        })
+    }
+
+    fn ask<T>(&mut self, question: &Instruction, answer: impl Fn(&Report) -> Option<T>) -> T {
         let before = crate::process::now_ns();
-        self.instruct(&Instruction::AskQuorate);
-        self.wait("an answer", |report| {
-            report.iter().rev().take_while(|(at, _)| *at >= before).find_map(|(_, report)| match report {
-                Report::Quorate(quorate) => Some(*quorate),
-                _ => None,
-            })
+        self.instruct(question);
+        self.wait("an answer", |reports| {
+            reports.iter().rev().take_while(|(at, _)| *at >= before).find_map(|(_, report)| answer(report))
         })
     }
 }

@@ -38,6 +38,8 @@ pub(crate) enum Instruction {
     Burst { prefix: String, count: u64, size: usize, at_once: u64, every_ms: u64 },
     /// Report the result of the quorum probe.
     AskQuorate,
+    /// Report the state of corosync's links to this host.
+    AskLinks { to: u32 },
     /// Leave the ring.
     Leave,
     /// Stop or continue to read events from the ring.
@@ -56,6 +58,7 @@ pub(crate) enum Report {
     Proposed { text: String },
     Refused { text: String, why: String },
     Quorate(bool),
+    Links(corosync::Links),
     CannotJoin { why: String },
     Left,
 }
@@ -188,6 +191,7 @@ async fn live(role: Role, mut instructions: mpsc::UnboundedReceiver<Instruction>
                     bursts.push_back(Burst { prefix, next: 0, count, size, at_once, every });
                 }
                 Some(Instruction::AskQuorate) => send_report(&Report::Quorate(ring.quorum_probe()())),
+                Some(Instruction::AskLinks { to }) => send_report(&Report::Links(corosync::links(NodeId(to)))),
                 Some(Instruction::PauseReading(pause)) => paused = pause,
                 Some(Instruction::AnswerAsDevice { ring }) => answer_as_device(ring),
                 Some(Instruction::Leave) => {

@@ -47,18 +47,19 @@ impl Sample {
     }
 }
 
-/// Samples the counters of links 0 and 1 to each host, unless that was done recently.
-pub(super) fn note(stats: &cmap::Handle, settings: &cmap::Handle, nodes: impl Iterator<Item = NodeId>) {
-    let samples = || SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
-    if samples().values().any(|(sample, _)| sample.at.elapsed() < READ_EVERY) {
-        return;
-    }
+/// Whether the last samples are old enough to take new ones.
+pub(super) fn are_due() -> bool {
+    SAMPLES.lock().unwrap_or_else(PoisonError::into_inner).values().all(|(sample, _)| sample.at.elapsed() >= READ_EVERY)
+}
+
+/// Samples the counters of these links to each host.
+pub(super) fn note(stats: &cmap::Handle, settings: &cmap::Handle, nodes: impl Iterator<Item = NodeId>, links: &[u8]) {
     let Ok(token) = read_millis(settings, "runtime.config.totem.token") else { return };
     let timeout = |link| read_millis(settings, &format!("runtime.config.totem.interface.{link}.knet_ping_timeout"));
-    let links = [0, 1].map(|link| (link, timeout(link).unwrap_or_default().max(token)));
-    let read = |node| links.map(|(link, timeout)| Some(((node, link), (Sample::read(stats, node, link)?, timeout))));
-    let new = nodes.flat_map(read).flatten().collect();
-    *samples() = new;
+    let links = Vec::from_iter(links.iter().map(|&link| (link, timeout(link).unwrap_or_default().max(token))));
+    let read = |node, (link, timeout)| Some(((node, link), (Sample::read(stats, node, link)?, timeout)));
+    let new = nodes.flat_map(|node| links.iter().filter_map(move |link| read(node, *link))).collect();
+    *SAMPLES.lock().unwrap_or_else(PoisonError::into_inner) = new;
 }
 
 /// Whether no pong has arrived on a link since its last sample, for at least the link's timeout and the token timeout.

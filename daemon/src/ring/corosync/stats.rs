@@ -55,8 +55,8 @@ impl TokenMeter {
             Ok(cmap::Data::UInt64(tokens)) if tokens == open.tokens => {
                 open.quiet = now.duration_since(open.changed);
                 // A host may be about to be lost. Sample the links now, so that fencing has a baseline (see `pongs`).
-                if open.quiet > open.times.hold + open.times.lost / 4 {
-                    pongs::note(&open.stats, &open.settings, nodes(&open.settings));
+                if open.quiet > open.times.hold + open.times.lost / 4 && pongs::are_due() {
+                    pongs::note(&open.stats, &open.settings, nodes(&open.settings), &link_numbers(&open.settings));
                 }
                 Duration::ZERO
             }
@@ -101,12 +101,20 @@ impl TokenTimes {
 /// The links to a host: the number of each, and whether that host's corosync answers on it.
 pub type Links = Vec<(u8, bool)>;
 
-/// The state of links 0 and 1 to a host. Empty if corosync cannot be queried.
+/// The state of all links to a host. Empty if corosync cannot be queried.
 #[must_use]
 pub fn links(node: NodeId) -> Links {
     let Ok(stats) = open_map(|| cmap::Map::Stats) else { return Vec::new() };
     let answers = |(number, connected)| (number, connected && !pongs::have_ended(&stats, node, number));
-    links_among(&stats, node, &[0, 1]).into_iter().map(answers).collect()
+    links_among(&stats, node, &Vec::from_iter(0..LINKS_MAX)).into_iter().map(answers).collect()
+}
+
+/// The numbers of the configured links, which are the same for all hosts.
+///
+/// Callers that read about every host use this to save calls to corosync: with 32 hosts, there are more than a thousand
+/// possible keys about links.
+fn link_numbers(settings: &cmap::Handle) -> Vec<u8> {
+    (0..LINKS_MAX).filter(|number| cmap::get(settings, &format!("nodelist.node.0.ring{number}_addr")).is_ok()).collect()
 }
 
 fn nodes(settings: &cmap::Handle) -> impl Iterator<Item = NodeId> {
@@ -135,12 +143,10 @@ pub type Broken = BTreeSet<String>;
 #[must_use]
 pub fn broken_redundancy() -> Option<Broken> {
     let (stats, settings) = (open_map(|| cmap::Map::Stats).ok()?, open_map(|| cmap::Map::Icmap).ok()?);
-    // Query only the configured links: each key costs a call to corosync, and with 32 hosts there are more than a
-    // thousand keys about links. All hosts have the same links, and a single link has no redundancy to lose.
-    let has_link = |number: &u8| cmap::get(&settings, &format!("nodelist.node.0.ring{number}_addr")).is_ok();
-    let numbers: Vec<u8> = (0..LINKS_MAX).filter(has_link).collect();
+    let numbers = link_numbers(&settings);
 
     let mut broken = Broken::new();
+    // A single link has no redundancy to lose.
     for node in nodes(&settings).take_while(|_| numbers.len() > 1) {
         let links = links_among(&stats, node, &numbers);
         if links.iter().any(|(_, works)| *works) {

@@ -8,6 +8,15 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+/// The settings of corosync that tests choose.
+#[derive(Clone, Copy, Debug)]
+pub struct Totem {
+    /// The token timeout.
+    pub token_ms: u32,
+    /// The number of the only link between the hosts, from 0 to 7.
+    pub link: u8,
+}
+
 /// A running corosync, which is killed when this is dropped.
 #[derive(Debug)]
 pub struct Corosync {
@@ -15,9 +24,9 @@ pub struct Corosync {
 }
 
 impl Corosync {
-    pub(super) fn start(space: &Space, dir: &Path, node: u32, nodes: &[(u32, String)], token_ms: u32) -> Result<Self> {
+    pub(super) fn start(space: &Space, dir: &Path, node: u32, nodes: &[(u32, String)], totem: Totem) -> Result<Self> {
         let configuration = dir.join(format!("corosync-{node}.conf"));
-        std::fs::write(&configuration, text(&log(dir, node), nodes, token_ms))?;
+        std::fs::write(&configuration, text(&log(dir, node), nodes, totem))?;
         let words = space.words();
         let process = Command::new(&words[0])
             .args(&words[1..])
@@ -54,7 +63,7 @@ pub(super) fn log(dir: &Path, node: u32) -> PathBuf {
 }
 
 /// The configuration. Corosync wants each opening brace to end its line.
-fn text(log: &Path, nodes: &[(u32, String)], token_ms: u32) -> String {
+fn text(log: &Path, nodes: &[(u32, String)], Totem { token_ms, link }: Totem) -> String {
     let mut text = format!(
         "totem {{\n version: 2\n cluster_name: lab\n transport: knet\n crypto_cipher: none\n crypto_hash: none\n \
          token: {token_ms}\n token_coefficient: 0\n}}\nquorum {{\n provider: corosync_votequorum\n}}\n\
@@ -63,7 +72,7 @@ fn text(log: &Path, nodes: &[(u32, String)], token_ms: u32) -> String {
     );
     for (node, address) in nodes {
         // Writing to a String cannot fail.
-        let _ = write!(text, " node {{\n  nodeid: {node}\n  name: node{node}\n  ring0_addr: {address}\n }}\n");
+        let _ = write!(text, " node {{\n  nodeid: {node}\n  name: node{node}\n  ring{link}_addr: {address}\n }}\n");
     }
     text.push_str("}\n");
     text

@@ -7,7 +7,7 @@
 mod corosync;
 mod space;
 
-pub use corosync::Corosync;
+pub use corosync::{Corosync, Totem};
 pub use space::Space;
 
 use anyhow::{Context, Result};
@@ -92,9 +92,9 @@ impl Lab {
     ///
     /// # Errors
     /// When there is no such host, or corosync is not installed.
-    pub fn start_corosync(&self, node: u32, token_ms: u32) -> Result<Corosync> {
+    pub fn start_corosync(&self, node: u32, totem: Totem) -> Result<Corosync> {
         let nodes: Vec<(u32, String)> = self.hosts.iter().map(|host| (host.node, address(host.node))).collect();
-        Corosync::start(&self.host(node)?.space, self.dir.path(), node, &nodes, token_ms)
+        Corosync::start(&self.host(node)?.space, self.dir.path(), node, &nodes, totem)
     }
 
     /// Where a host's corosync writes its log.
