@@ -25,7 +25,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, Now, Replica, Step};
 use crate::state::fencing::watchdog::FED_WITHIN;
 use belay_proto::ring::{LifeSign, RingMessage};
-use belay_proto::{Index, NodeId};
+use belay_proto::{Index, NodeId, Term};
 use std::collections::BTreeMap;
 
 /// The interval between `Alive` messages, while any member uses its watchdog.
@@ -35,6 +35,8 @@ const SIGN_MS: u64 = 500;
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     due_ms: u64,
+    /// The last term whose members this host has echoed.
+    echoed_term: Term,
     /// The last timestamp from each member.
     heard: BTreeMap<NodeId, LifeSign>,
     /// The newest timestamp of this host that each member has echoed.
@@ -80,6 +82,11 @@ impl Lease {
     /// Broadcasts `Alive` if any member uses its watchdog, or if this host needs the message as a barrier after a stall
     /// (`is_awaited`).
     pub(crate) fn give_sign(&mut self, replica: &Replica, step: &mut Step, is_awaited: bool) {
+        // Before a term, the hosts may have had no majority, so their watchdogs may be about to fire. Echo the members as
+        // soon as the term is committed, instead of up to `SIGN_MS` later.
+        if replica.quorate() && replica.term_is_committed() && self.echoed_term != replica.state().term() {
+            (self.echoed_term, self.due_ms) = (replica.state().term(), step.now.mono_ms);
+        }
         if step.now.mono_ms < self.due_ms {
             return;
         }
@@ -110,7 +117,10 @@ impl Lease {
         sign: LifeSign,
         heard: &BTreeMap<NodeId, LifeSign>,
     ) {
-        self.heard.insert(from, sign);
+        // A daemon that has just started may have had nothing to echo to this member when the term opened.
+        if self.heard.insert(from, sign).is_none() && replica.quorate() {
+            self.due_ms = step.now.mono_ms;
+        }
         let me = replica.me();
         let mine = heard.get(&me).filter(|sign| sign.boot == replica.identity().boot && sign.at_ms <= step.now.mono_ms);
         if let Some(sign) = mine {
