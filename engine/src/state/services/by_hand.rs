@@ -58,7 +58,7 @@ impl ManagedService<'_> {
             // The owner is absent. Treat the VM as still started there: it will be found if the owner returns, and
             // recovered elsewhere if the owner is fenced.
             Some(Standing::Lost { .. } | Standing::Left { stopped: false } | Standing::Unknown) => {
-                self.happens(&Event::RunsOnOwner, Cause::Before);
+                self.return_to_owner();
             }
         }
     }

@@ -116,11 +116,22 @@ impl ManagedService<'_> {
     /// The service is running on its owner although Belay thought it gone, because an administrator or libvirt has
     /// restarted it.
     fn runs_there_after_all(&mut self) {
-        if self.happens(&Event::RunsOnOwner, Cause::Before) {
+        if self.return_to_owner() {
             self.record.unanswered.clear();
             self.record.waiting = None;
             self.record.trouble = None;
         }
+    }
+
+    /// Makes a missing or dead service count as started on its owner again. Returns whether it was missing or dead.
+    pub(super) fn return_to_owner(&mut self) -> bool {
+        let has_returned = self.happens(&Event::RunsOnOwner, Cause::Before);
+        if has_returned && self.context.has(Rule::HeldStartsAskTheirOwner) {
+            // The owner may have answered a probe in this epoch already, and answers only once. `plan/copies.rs` asks
+            // again in a new epoch. Otherwise the extra copy would wait for that answer forever.
+            self.record.change_copies(ExtraCopy::AskingOwner, ExtraCopy::Tolerated);
+        }
+        has_returned
     }
 
     pub(in crate::state) fn note_extra_copy(&mut self, from: NodeId, copy: ExtraCopy, words: &str) {

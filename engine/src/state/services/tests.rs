@@ -20,27 +20,32 @@ const CONF: &str = r#"<cluster name="c" config_version="1"><clusternodes><cluste
 /// Three members whose inventories are empty, and a service in this phase.
 fn cluster(phase: &Phase, frozen: bool) -> State {
     let mut state = State::new();
+    apply(&mut state, ONE, What::View(view(1)));
+    apply(&mut state, ONE, What::Config { text: CONF.into() });
+    ALL.into_iter().for_each(|node| runs_nothing(&mut state, node));
+    state.change(&a(), |service| {
+        service.record.phase = phase.clone();
+        service.record.frozen = frozen;
+    });
+    state
+}
+
+fn view(serial: u64) -> View {
     let member = |node: NodeId| Member::new(node, format!("boot{node}").parse().unwrap(), Incarnation(1));
-    let view = View {
-        round: RoundId { initiator: ONE, incarnation: Incarnation(1), serial: 1 },
+    View {
+        round: RoundId { initiator: ONE, incarnation: Incarnation(1), serial },
         ring: RingId::default(),
         term: Term(0),
         members: ALL.map(member).to_vec(),
         hosts: ALL.to_vec(),
         cannot_follow: Vec::new(),
         after_outage: false,
-    };
-    apply(&mut state, ONE, What::View(view));
-    apply(&mut state, ONE, What::Config { text: CONF.into() });
-    for node in ALL {
-        let what = What::Inventory { kind: "vm".into(), boot: format!("boot{node}").parse().unwrap(), running: vec![] };
-        apply(&mut state, node, what);
     }
-    state.change(&a(), |service| {
-        service.record.phase = phase.clone();
-        service.record.frozen = frozen;
-    });
-    state
+}
+
+fn runs_nothing(state: &mut State, node: NodeId) {
+    let boot = format!("boot{node}").parse().unwrap();
+    apply(state, node, What::Inventory { kind: "vm".into(), boot, running: vec![] });
 }
 
 fn a() -> ServiceName {
@@ -116,6 +121,41 @@ fn the_phase_of_a_service_decides_about_its_extra_copy() {
         assert_eq!(fate(&phase, false), thawed, "{phase:?}");
         assert_eq!(fate(&phase, true), frozen, "{phase:?}, frozen");
     }
+}
+
+/// A driver answers each epoch only once, so a probe that stayed open in the same epoch would never be answered, and
+/// both copies would keep running.
+#[test]
+fn an_owner_that_has_its_missing_vm_after_all_is_asked_again_about_an_extra_copy() {
+    let mut state = cluster(&Phase::Seeking { owner: ONE, left: GoneReason::Missing, then: None }, false);
+    state.change(&a(), |service| {
+        service.record.unanswered = [ONE, THREE].into();
+        service.record.extra_copies.insert(TWO, ExtraCopy::AskingOwner);
+    });
+    let answered = record(&state).epoch;
+    looked(&mut state, ONE, answered, true);
+    assert_eq!(record(&state).phase, Phase::Started { owner: ONE });
+
+    let epoch = record(&state).epoch;
+    assert!(epoch > answered && is_asked(&state, ONE));
+    looked(&mut state, ONE, epoch, true);
+    assert_eq!(record(&state).extra_copies.get(&TWO), Some(&ExtraCopy::BeingStopped));
+}
+
+#[test]
+fn a_vm_that_an_unverified_member_may_run_still_waits_while_that_member_is_being_fenced() {
+    let mut state = cluster(&Phase::Disabled, false);
+    let mut after_split = view(2);
+    after_split.members.iter_mut().for_each(|member| member.diverged = member.node == THREE);
+    apply(&mut state, ONE, What::View(after_split));
+    state.change(&a(), |service| service.record.phase = Phase::Stopped { wanted: Wanted::Now });
+    [ONE, TWO].into_iter().for_each(|node| runs_nothing(&mut state, node));
+    assert_eq!(record(&state).phase, Phase::Stopped { wanted: Wanted::Now });
+
+    let event = state.membership.last_event(THREE).unwrap();
+    state.give_up(THREE, event);
+    runs_nothing(&mut state, ONE);
+    assert_eq!(record(&state).phase, Phase::Stopped { wanted: Wanted::Now });
 }
 
 #[test]
