@@ -253,6 +253,7 @@ impl Sim {
     pub(crate) fn applied(&mut self, host: NodeId, quorate: bool, record: &PersistRecord) {
         self.excuse_lost_entries(host, record);
         self.note_fenced_boots(host);
+        self.note_disarmed_watchdogs(host);
         if let What::Carried { vm, .. } = &record.entry.what {
             self.local_state.reported.insert(domain_of(vm).to_owned(), record.index);
         }
@@ -359,6 +360,14 @@ impl Sim {
         let invariant = of_service.or(of_host).map(|tripped| tripped.invariant.to_string()).unwrap_or_default();
         let about = event.service.as_ref().map(|service| format!("{service} ")).unwrap_or_default();
         self.report_violation(&format!("guard {invariant}"), format!("{about}{}", event.text));
+    }
+
+    /// A request that was under way when a host broke, such as one for maintenance, can still tell it to disarm its
+    /// watchdog. The cluster cannot know that the host never did, so it needs the administrator's confirmation after all.
+    fn note_disarmed_watchdogs(&mut self, host: NodeId) {
+        let Some(daemon) = self.hosts.get(&host).and_then(|h| h.daemon.as_ref()) else { return };
+        let record = |id: &NodeId| daemon.node.state().node(*id);
+        self.facts.guarded.retain(|id| !record(id).is_some_and(|it| it.in_view() && it.watchdog.timeout.is_none()));
     }
 
     /// Checks that members that applied the same entries have the same state, and, at every 64th entry, that a snapshot

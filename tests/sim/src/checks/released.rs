@@ -133,10 +133,11 @@ impl Sim {
         let What::View(view) = &record.entry.what else { return };
         let lost = self.facts.last_committed.range(..record.term).filter(|(_, last)| **last >= record.index);
         let by_few: Vec<bool> = lost.map(|(term, _)| self.facts.terms_of_too_few.contains(term)).collect();
-        // 0.1.0 sets aside a store that is too new for it. If each other host has lost its state too, by the same downgrade
-        // or by a power cut while its disk was full, no store has the entries any more, and no later version can recover them.
+        // 0.1.0 sets aside a store that is too new for it. If each other host that had the entries has lost them too,
+        // by the same downgrade or by a power cut while its disk was full, no later version can recover them.
         let is_set_aside = |h: &Host| h.disk.lost && h.disk.last() == Index(0);
-        let is_gone = self.hosts.values().all(|h| h.disk.lost) && self.hosts.values().any(is_set_aside);
+        let lacks_them = |h: &Host| h.disk.lost || h.disk.last() < record.index;
+        let is_gone = self.hosts.values().all(lacks_them) && self.hosts.values().any(is_set_aside);
         if !by_few.is_empty() && self.begins_without(Protocol::ELECTORATE) && is_gone {
             return self.report_violation(KNOWN_FAULT, "0.1.0 has set aside the last complete store".into());
         }

@@ -114,12 +114,19 @@ impl Sim {
         self.member()?.1.patch_status(None)
     }
 
+    /// How often the hosts have booted, not counting the reboots that a rolling update has ordered.
+    fn boots_without_patch(&self) -> u32 {
+        let boots: u32 = self.hosts.values().map(|host| host.boots).sum();
+        boots.saturating_sub(self.patching.reboots.values().sum())
+    }
+
     /// Runs a rolling update of all hosts, and kills daemons at random meanwhile.
     ///
     /// The update must complete with exactly one reboot of each host (S12), or say what blocks it (L3).
     pub(crate) fn live_with_patch(&mut self) -> bool {
         let Some((host, _)) = self.member() else { return true };
         let options = PatchOptions { hosts: Vec::new(), reboot: true, restart_vms: true, watch: Span::seconds(5) };
+        let boots_before = self.boots_without_patch();
         self.ask_with_new_id(host, &ClusterRequest::Patch(options).into());
         let (ids, mut last, mut since) = (self.ids(), None, self.now);
         if !self.run_for(5000) {
@@ -150,6 +157,16 @@ impl Sim {
                     return self.settle(CONVERGES_WITHIN_MS);
                 }
                 Some(run) if lacks(&run) => return true,
+                // Killing a daemon while another host reboots can cost a host: the reboot's announcement is lost, or a
+                // third host has no majority for longer than its watchdog waits. S11 and L5 judge whether that was
+                // necessary. The update then has to pause for the administrator.
+                Some(run)
+                    if run.state == PatchState::Paused
+                        && run.detail.contains("was lost")
+                        && self.boots_without_patch() > boots_before =>
+                {
+                    return true;
+                }
                 _ if step.is_some() && step != last => {
                     (last, since) = (step, self.now);
                     if let Some(victim) = self.rng.maybe_pick(&ids, 30) {
