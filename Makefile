@@ -54,6 +54,7 @@ sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000
 ## SERVICES=1: all have services with resources. DEFINITIONS=1: all keep the definitions, TPMs and snapshots of their VMs
 ## HOST_HEALTH=1: in all of them, hosts lose networks for guests, hardware and units
 ## LASTING=libvirt: this stays broken on a host after the faults; another word lists the choices
+## PROTOCOL=12: the hosts know no newer protocol. LONG_QUEUES=1: each host starts and migrates one VM at a time
 ## SEED=42: one of them. TRACE=1: line by line. CUT=…: without the parts that the shrinker names
 ## SCENARIO=FILE: one scenario of tests/data/scenarios, with all that happens in it
 ifdef SCENARIO
@@ -61,7 +62,7 @@ ifdef SCENARIO
 else
 	$(CARGO) run --quiet --locked --profile sim --package belay-sim -- --steps $(STEPS) $(addprefix --hosts ,$(HOSTS)) $(addprefix --lasting ,$(LASTING)) \
 	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) \
-	    $(if $(filter-out 0 no,$(HOST_HEALTH)),--host-health) \
+	    $(if $(filter-out 0 no,$(HOST_HEALTH)),--host-health) $(if $(filter-out 0 no,$(LONG_QUEUES)),--long-queues) $(addprefix --protocol ,$(PROTOCOL)) \
 	    $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(filter-out 0 no,$(TRACE)),--trace) $(if $(CUT),--cut '$(CUT)')
 endif
 fuzz: SECONDS ?= 60

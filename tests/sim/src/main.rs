@@ -300,16 +300,23 @@ fn print_smallest(seed: u64, options: &Options) {
     if let Some(failure) = &smallest.report.failure {
         println!("{failure}\n");
     }
-    let hosts = smallest.options.hosts.map(|hosts| format!(" HOSTS={hosts}")).unwrap_or_default();
-    let hosts = hosts + if options.services == Some(true) { " SERVICES=1" } else { "" };
-    let lasting = smallest.options.lasting.as_ref().and_then(ValueEnum::to_possible_value);
-    let hosts = hosts + &lasting.map(|what| format!(" LASTING={}", what.get_name())).unwrap_or_default();
-    let hosts = hosts + if smallest.options.definitions { " DEFINITIONS=1" } else { "" };
-    let hosts = hosts + if smallest.options.host_health { " HOST_HEALTH=1" } else { "" };
-    let steps = smallest.options.steps;
-    println!(
-        "after {} runs; to run this one again:  make sim SEED={seed} STEPS={steps}{hosts} CUT='{}' TRACE=1",
-        smallest.runs, smallest.options.cut
-    );
-    println!("to run the whole seed:  make sim SEED={seed} STEPS={steps}{hosts} TRACE=1");
+    let command = format!("make sim SEED={seed} {} TRACE=1", make_variables(&smallest.options));
+    println!("after {} runs; to run this one again:  {command} CUT='{}'", smallest.runs, smallest.options.cut);
+    println!("to run the whole seed:  {command}");
+}
+
+/// The variables with which `make sim` runs a seed with these options.
+fn make_variables(options: &Options) -> String {
+    let lasting = options.lasting.as_ref().and_then(ValueEnum::to_possible_value);
+    let variables = [
+        Some(format!("STEPS={}", options.steps)),
+        options.hosts.map(|hosts| format!("HOSTS={hosts}")),
+        lasting.map(|what| format!("LASTING={}", what.get_name())),
+        (options.protocol != Software::this_build().newest).then(|| format!("PROTOCOL={}", options.protocol.0)),
+        (options.services == Some(true)).then(|| "SERVICES=1".to_owned()),
+        options.definitions.then(|| "DEFINITIONS=1".to_owned()),
+        options.host_health.then(|| "HOST_HEALTH=1".to_owned()),
+        options.long_queues.then(|| "LONG_QUEUES=1".to_owned()),
+    ];
+    Vec::from_iter(variables.into_iter().flatten()).join(" ")
 }

@@ -220,7 +220,7 @@ const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, r
                     virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|hangs|works, VM loses its iso, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
-const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|wrong_result, let migrations … work \
+const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|lie, let migrations … work \
                         unnoticed|leave two|leave none|never converge, let … take 20s, let cancellations [of VM] work|fail|hang|come \
                         too late, let guests [of VM] ignore|obey shutdown, let fencing|switching on [of HOST] [by HOST] work|fail|hang";
 
