@@ -33,6 +33,9 @@ impl State {
         let resumed = view.members.iter().any(|member| self.has_held_state(member));
         let joining: Vec<_> = view.members.iter().filter(|member| !self.membership.stays(member)).collect();
         self.membership.count_crashes(&self.context, view, resumed);
+        for member in &joining {
+            self.note_lost_fencer(member);
+        }
         for member in &view.cannot_follow {
             self.leave_out(member);
         }

@@ -28,6 +28,7 @@ mod checks;
 pub(crate) mod false_off;
 mod false_proofs;
 pub(crate) mod faults;
+mod lost_fencer;
 mod lost_hosts;
 mod new_outlets;
 mod on_request;

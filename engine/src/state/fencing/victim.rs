@@ -39,6 +39,9 @@ pub struct Victim {
     /// unable to reach the host and so would believe them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answered: bool,
+    /// A member has gone down during its attempt to fence this host (see `lost_fencer`).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub fencer_was_lost: bool,
 }
 
 /// One attempt to fence a host.
@@ -84,6 +87,7 @@ impl Victim {
             cause: Some(cause),
             outlived: BTreeSet::new(),
             answered: false,
+            fencer_was_lost: false,
         }
     }
 
@@ -144,7 +148,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: outlived, answered; V0_3: faults; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: outlived, answered; V0_3: faults; V0_4: fencer_was_lost; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }
