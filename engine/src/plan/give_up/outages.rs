@@ -17,8 +17,8 @@ use std::collections::BTreeSet;
 
 /// After a host was fenced because a service failed to stop, no other host is fenced for that service for this long.
 const ONCE_WITHIN: Span = Span::seconds(3600);
-/// After another host has gone down, its services get this much time to restart before an evacuation competes with them
-/// for free memory.
+/// After another host has gone down or a VM has died, those services get this much time to restart before an evacuation
+/// competes with them for free memory.
 const FAILOVER_FIRST: Span = Span::seconds(5);
 
 /// A fault that can keep a service down on a live member: hung storage, an unresponsive libvirt, or a failed stop.
@@ -121,8 +121,13 @@ impl<'a> WithoutHost<'a> {
             Fault::Libvirt => self.without_libvirt_fault(outage),
             Fault::FailedStop => self.without_remains(outage),
         }?;
-        let absent = self.state.overview().membership.iter().filter(|(_, other)| !other.in_view());
-        let not_before = absent.map(|(_, other)| other.since + FAILOVER_FIRST).fold(gain.not_before, Timestamp::max);
+        let Overview { membership, services, .. } = self.state.overview();
+        let absent = membership.iter().filter(|(_, other)| !other.in_view()).map(|(_, other)| other.since);
+        // A VM that has just died holds no memory while other hosts are asked about it, but will take some in a moment.
+        let is_about_to_start = |it: &ServiceRecord| !it.unanswered.is_empty() && !it.unanswered.contains(&self.host);
+        let waiting = services.with(IndexKey::NeedsHost).filter(|(_, record)| is_about_to_start(record));
+        let restarts = absent.chain(waiting.filter_map(|(_, record)| record.transition));
+        let not_before = restarts.map(|since| since + FAILOVER_FIRST).fold(gain.not_before, Timestamp::max);
         Ok(Gain { not_before, ..gain })
     }
 
