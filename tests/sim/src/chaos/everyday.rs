@@ -39,7 +39,9 @@ impl Sim {
                 let boots = rng.range(10_000, 30_000);
                 for id in self.ids() {
                     self.isolate(id);
-                    self.after(boots + rng.range(0, 45_000), SimEvent::World(WorldEvent::PortUp(id)));
+                    let is_down_for = boots + rng.range(0, 45_000);
+                    self.facts.last_port_up_ms = self.facts.last_port_up_ms.max(self.now + is_down_for);
+                    self.after(is_down_for, SimEvent::World(WorldEvent::PortUp(id)));
                 }
             }
             _ => {}
@@ -48,6 +50,11 @@ impl Sim {
 
     /// Injects one incident into the otherwise healthy cluster. Returns false if an invariant is violated.
     pub(crate) fn live_an_ordinary_day(&mut self, rng: &mut Rng) -> bool {
+        // The events of an earlier switch reboot would bring some ports up too soon. The others would then follow later than
+        // `quorum_grace` allows, and their hosts would rightly be fenced.
+        if self.facts.last_port_up_ms > self.now && !self.run_for(self.facts.last_port_up_ms - self.now) {
+            return false;
+        }
         let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
         let running: Vec<_> = running.collect();
         // Without a network, watchdogs reset all hosts, and the hosts of a two-node cluster fence each other. Both are

@@ -115,6 +115,8 @@ pub(crate) struct Facts {
     pub(crate) next_look_ms: u64,
     /// The broken hosts whose watchdogs the cluster could rely on when they broke.
     pub(crate) guarded: BTreeSet<NodeId>,
+    /// When the last port of a rebooting switch comes up.
+    pub(crate) last_port_up_ms: u64,
     pub(crate) moved_by_hand: u64,
     /// The number of the last request id. It cannot be derived from `requests`, from which some are removed.
     pub(crate) request_ids: u64,
