@@ -481,9 +481,13 @@ impl Sim {
                 if let RingMessage::Hello(hello) = &mut message {
                     hello.drop_newer_fields(daemon.node.identity().software.newest);
                 }
+                // Excused: a daemon that hung while the others opened a term without it. It cannot know their protocol
+                // before it has read their messages, and the receiver safely begins a new round.
+                let view = daemon.node.state().view();
+                let is_from_member = view.is_some_and(|view| view.members.iter().any(|member| member.node == from));
                 if message.since() <= daemon.node.identity().software.newest {
                     Event::RingMessage { from, message }
-                } else if daemon.node.quorate() {
+                } else if daemon.node.quorate() && is_from_member {
                     return self.report_violation("S4", format!("node{host} cannot read {message:?}"));
                 } else {
                     Event::Unreadable { from, reason: "it is newer".into() }
