@@ -6,6 +6,7 @@ mod event;
 pub use event::{AgentEvent, Witness};
 
 use crate::check::{Finding, Found};
+use crate::cpu::Cpu;
 use crate::definition::DefinitionText;
 use crate::disk_claims::DiskClaims;
 use crate::disk_lock::HeldLock;
@@ -18,6 +19,7 @@ use crate::local_state::{LocalState, LocalStateItem, Part};
 use crate::migration::{Route, Transfer};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The version of this protocol. The agent's first line carries it.
 pub const AGENT_VERSION: u16 = 1;
@@ -272,6 +274,9 @@ pub struct DomainDefinition {
     /// The disks that the running domain uses; none if it does not run, or if its storage does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<DiskClaims>,
+    /// The CPU model of the running guest, with all its features; none if the guest has the CPU of its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<Arc<Cpu>>,
 }
 
 impl DomainDefinition {

@@ -82,6 +82,8 @@ pub enum FindingKind {
     StorageLock,
     /// A hook in a directory such as `patch.d` is skipped because of its name or its mode.
     SkippedProgram,
+    /// The host has fewer huge pages than the VM needs.
+    HugePages,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -91,8 +93,11 @@ impl FindingKind {
     /// Whether the VM or the service cannot start on the host.
     #[must_use]
     pub fn prevents_start(self) -> bool {
-        use FindingKind::{Cpu, Definition, Device, Firmware, Machine, Network, Resource, Secret, Storage};
-        matches!(self, Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret | Resource)
+        use FindingKind::{Cpu, Definition, Device, Firmware, HugePages, Machine, Network, Resource, Secret, Storage};
+        matches!(
+            self,
+            Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret | Resource | HugePages
+        )
     }
 }
 
@@ -165,7 +170,7 @@ crate::since! {
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
         SERVICES: Resource;
         V0_3: AfterBoot;
-        V0_4: StorageSetting, StorageLock, SkippedProgram;
+        V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

@@ -10,6 +10,7 @@ mod protocols;
 
 use crate::check::Found;
 use crate::corosync::CorosyncFile;
+use crate::cpu::Cpu;
 use crate::definition::DefinitionText;
 #[allow(deprecated)]
 pub use crate::deprecated::Seen;
@@ -23,7 +24,7 @@ use crate::guest::Hang;
 use crate::health::{HealthReport, NetworksByDomain, Tap};
 use crate::ids::{BootId, Incarnation, Index, NodeId, OwnershipEpoch, RequestId, Term};
 use crate::local_state::{LocalStateItem, Part};
-use crate::migration::{ForeignJob, Transfer};
+use crate::migration::{ForeignJob, Transfer, Unmigratable};
 use crate::name::ServiceName;
 use crate::pause::{DiskError, PauseReason};
 use crate::protocol::{Protocol, Software};
@@ -523,6 +524,12 @@ pub enum Observation {
     ProgramPasses,
     /// The progress of its migration.
     Transfers(Transfer),
+    /// Its migration is getting closer to the end. A host reports this only while it shuts down.
+    Converges,
+    /// The CPU model of its guest. A host reports this only in a cluster with different CPUs.
+    CpuModel(Arc<Cpu>),
+    /// What prevents the live migration of the running domain, if anything does.
+    Unmigratable(Option<Unmigratable>),
     /// libvirt has completed its migration.
     Switched {
         /// The downtime: how long the guest was paused for the switchover.

@@ -299,6 +299,11 @@ rules! {
         /// The alarm about different corosync keys listed the hosts whose key differed from that of the first host,
         /// even if they were the majority.
         KeyAlarmFollowsMajority,
+        /// Hosts did not report their CPU, huge pages and link, or what prevents the migration of a VM. Placement saw one
+        /// pool of memory on each host, all of which VMs could use.
+        HardwareCounts,
+        /// `shutdown_timeout` expired even while the host's migrations were making progress.
+        ShutdownsWaitForProgress,
     }
 }
 

@@ -1,5 +1,6 @@
-//! The progress of a live migration, its route and bandwidth, and the moves that balance the load.
+//! The progress of a live migration, its route and bandwidth, what prevents one, and the moves that balance the load.
 
+use crate::table::table;
 use crate::{NodeId, Span};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -85,6 +86,59 @@ impl fmt::Display for ForeignJob {
     }
 }
 
+table! {
+    /// A part of a running domain for which libvirt or QEMU refuses to migrate it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum Unmigratable {
+        /// A PCI or SCSI device that is passed through.
+        HostDevice => "it has a device of its host",
+        /// The CPU feature `invtsc` without a fixed frequency.
+        InvariantTsc => "its CPU has invtsc, but its tsc timer has no frequency",
+        /// A `<shmem>` of which it is not the master.
+        SharedMemory => "it has a shmem device without role='master'",
+        /// A disk with `<transient/>`.
+        TransientDisk => "it has a transient disk",
+        /// AMD SEV or another form of `<launchSecurity>`.
+        EncryptedMemory => "its memory is encrypted (launchSecurity)",
+        /// A directory of the host.
+        SharedDirectory => "it shares a directory with its host, which needs virtiofs with a recent libvirt and virtiofsd",
+        /// A vGPU, or another mediated or vDPA device.
+        MediatedDevice => "it has a mediated or vDPA device, whose driver must support migration",
+    }
+    /// The reason, as a clause about the VM.
+    pub fn describe(self) -> &'static str;
+}
+
+impl Unmigratable {
+    /// Whether the migration is expected to fail. Otherwise that depends on drivers and versions, and only an attempt
+    /// shows it.
+    #[must_use]
+    pub fn is_certain(self) -> bool {
+        !matches!(self, Self::SharedDirectory | Self::MediatedDevice)
+    }
+}
+
+/// The share of a port's speed that migrations may use if it also carries corosync's only link.
+pub const PERCENT_BESIDE_COROSYNC: u64 = 70;
+
+/// The network ports over which a host migrates VMs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigrationLink {
+    /// The speed of the slowest port, in Mbit/s.
+    pub mbit: u64,
+    /// Whether corosync's first link uses one of the ports too.
+    pub carries_corosync: bool,
+}
+
+impl MigrationLink {
+    /// So many percent of its speed, in MiB/s.
+    #[must_use]
+    pub fn share_mib(self, percent: u64) -> u64 {
+        self.mbit.saturating_mul(1_000_000 / 8 / 100).saturating_mul(percent) >> 20
+    }
+}
+
 /// A migration in the status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MigrationStatus {
@@ -128,6 +182,10 @@ pub struct BalanceMove {
 }
 
 crate::since! {
+    enum Unmigratable {
+        V0_4: HostDevice, InvariantTsc, SharedMemory, TransientDisk, EncryptedMemory, SharedDirectory, MediatedDevice;
+    }
+    struct MigrationLink { V0_4: mbit, carries_corosync; }
     enum ForeignJob { V0_4: Backup, Dump, Snapshot, BlockJob, Other; }
     struct Transfer { V0_3: round, total_bytes, left_bytes, sent_bytes, bytes_per_second, throttle_percent; }
 }

@@ -27,7 +27,7 @@ impl Workload {
     pub(super) fn write(self, run: &Run) -> Result<()> {
         fs::create_dir_all(run.definitions())?;
         let mut memory_mib = 0;
-        for (number, (name, Size { memory_mib: mib, vcpus })) in vms(self.vms).enumerate() {
+        for (number, (name, Size { memory_mib: mib, vcpus, .. })) in vms(self.vms).enumerate() {
             let text = format!(
                 "<domain type='kvm'>\n  <name>{name}</name>\n  <uuid>{}</uuid>\n  <memory unit='MiB'>{mib}</memory>\n  \
                  <vcpu>{vcpus}</vcpu>\n  <os><type arch='x86_64' machine='q35'>hvm</type></os>\n</domain>\n",
@@ -40,7 +40,7 @@ impl Workload {
             memory_mib += mib;
         }
         let memory_mib = (memory_mib * 100 / FULL_PERCENT / u64::from(self.hosts)).max(32 * 1024);
-        let facts = HostFacts { memory_mib, cpus: u32::try_from(memory_mib / 4096)? };
+        let facts = HostFacts::new(memory_mib, u32::try_from(memory_mib / 4096)?);
         Ok(fs::write(facts_file(run), serde_json::to_vec(&facts)?)?)
     }
 
@@ -91,7 +91,7 @@ impl Workload {
 
 /// The names and the sizes of the VMs.
 pub(super) fn vms(count: u32) -> impl Iterator<Item = (String, Size)> {
-    (0..count).map(name).zip(SIZES.map(|(memory_mib, vcpus)| Size { memory_mib, vcpus }).into_iter().cycle())
+    (0..count).map(name).zip(SIZES.map(|(memory_mib, vcpus)| Size::new(memory_mib, vcpus)).into_iter().cycle())
 }
 
 fn name(number: u32) -> String {
@@ -123,7 +123,7 @@ pub(super) fn host_facts(run: &Run) -> Result<HostFacts> {
 /// The size in one of these definitions.
 pub(super) fn size_in(definition: &str) -> Option<Size> {
     let after = |tag| Some(definition.split_once(tag)?.1.split_once('<')?.0);
-    Some(Size { memory_mib: after("<memory unit='MiB'>")?.parse().ok()?, vcpus: after("<vcpu>")?.parse().ok()? })
+    Some(Size::new(after("<memory unit='MiB'>")?.parse().ok()?, after("<vcpu>")?.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentEvent {
-    /// The host's size. The agent sends it before each [`AgentEvent::Connected`].
+    /// The host's size and hardware. The agent sends it before each [`AgentEvent::Connected`], and after a change.
     Host(HostFacts),
     /// The connection to libvirt works. The daemon should call [`super::CallKind::List`].
     Connected,

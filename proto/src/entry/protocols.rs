@@ -43,7 +43,7 @@ crate::since! {
         SERVICES: ResourceFailed { reason }, ResourcesTouched { what, failed }, ResourcesStopped { ids },
             Unmanaged { version, found };
         V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found; V0_4: holds_starts }, LinkIsBack;
-        V0_4: DiskLock(news), ProgramPasses, UncleanStop { reason };
+        V0_4: DiskLock(news), ProgramPasses, UncleanStop { reason }, Converges, CpuModel(cpu), Unmigratable(why);
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; }

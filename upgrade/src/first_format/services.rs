@@ -47,7 +47,7 @@ impl Stored {
                 self.services.get_mut(service).into_iter().for_each(|service| runs_on(service, entry.from));
             }
             What::Facts { host: facts, domains } => {
-                host.facts = Some(*facts);
+                host.facts = Some(facts.clone());
                 for (domain, size) in domains {
                     if let Some(service) = service_of(domain).and_then(|name| self.services.get_mut(&name)) {
                         service.size = Some(*size);
