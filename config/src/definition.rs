@@ -6,11 +6,14 @@
 mod ceph;
 mod choices;
 mod cpu;
+mod cpu_model;
 mod difference;
 mod disks;
 mod drives;
 mod exclusive;
+mod huge_pages;
 mod media;
+mod migration;
 mod needs;
 mod part;
 mod pool;
@@ -27,12 +30,14 @@ use std::fmt;
 pub use ceph::CephMonitors;
 pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
+pub use cpu_model::{cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
 };
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
 pub use media::{first_media, with_drives_of};
+pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 pub use pool::Pool;
@@ -366,13 +371,21 @@ fn number(text: &str) -> Option<u32> {
 
 fn size(domain: Node<'_, '_>) -> Option<Size> {
     let memory = child(domain, "memory")?;
-    let amount: u64 = text(memory).trim().parse().ok()?;
-    let bytes = amount.checked_mul(bytes_per(memory.attribute("unit").unwrap_or("KiB"))?)?;
+    let memory_mib = mib(bytes_of(memory, &text(memory))?);
     let vcpus = match child(domain, "vcpu") {
         Some(vcpu) => text(vcpu).trim().parse().ok()?,
         None => 1,
     };
-    Some(Size { memory_mib: bytes.div_ceil(1024 * 1024), vcpus })
+    Some(Size { memory_mib, vcpus, huge_pages_mib: huge_pages::needed(domain, memory_mib) })
+}
+
+/// An amount of memory in the unit of its element.
+fn bytes_of(element: Node<'_, '_>, amount: &str) -> Option<u64> {
+    amount.trim().parse::<u64>().ok()?.checked_mul(bytes_per(element.attribute("unit").unwrap_or("KiB"))?)
+}
+
+fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1024 * 1024)
 }
 
 /// Normalises a UUID to the form that libvirt prints. libvirt accepts it with or without dashes.

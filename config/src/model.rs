@@ -381,6 +381,8 @@ pub struct Vm {
     pub max_pause: Span,
     /// `@balance`: whether it may migrate to even out the load.
     pub balance: bool,
+    /// `@compare_cpu`: whether it migrates only to hosts that have all CPU features of its guest.
+    pub compare_cpu: bool,
     /// `@hang_timeout`: how long its guest may show no sign of life before it is considered hung.
     pub hang_timeout: Span,
     /// `@status_program`: a shell command that serves as a health check of the guest.

@@ -11,6 +11,9 @@ use std::net::Ipv4Addr;
 pub struct Placement {
     /// Whether VMs may need more memory or CPUs than their host has.
     pub overcommit: bool,
+    /// The share of a host's ordinary memory that is kept for the host itself, in percent. If it is set, huge pages are
+    /// a limit too.
+    pub reserve_percent: Option<u32>,
     /// The most virtual CPUs per logical CPU. `None` (the default) sets no limit.
     pub cpu_ratio: Option<u32>,
     /// The most VMs that a host starts at once.
@@ -25,6 +28,8 @@ pub struct Placement {
     pub on_shutdown: OnShutdown,
     /// How long the VMs of a host that shuts down may take to leave it.
     pub shutdown_timeout: Span,
+    /// Whether the file sets `shutdown_timeout`. It is then not extended for migrations that make progress.
+    pub shutdown_timeout_is_fixed: bool,
     /// How long a VM that was stopped for a reboot waits for its host before it starts elsewhere.
     pub return_timeout: Span,
     /// Whether VMs migrate away from an unhealthy host.

@@ -26,6 +26,7 @@ pub(super) fn read<'a>(rm: &[Xml<'a>], vms: &Elements<'_>, findings: &mut Findin
     };
     let mut values = Values::of(element, findings);
     placement.read_all(&mut values);
+    placement.shutdown_timeout_is_fixed = values.text("shutdown_timeout").is_some();
     placement.gateways = health::gateways(&mut values);
     let mut lines: BTreeMap<String, usize> = BTreeMap::new();
     let names = Names::of(vms);

@@ -93,7 +93,8 @@ rows! { Node {
     "migration_address" new: Host;
     /// The host's votes for quorum.
     "votes": Number(0, 255) => votes = 1;
-    /// How much of the host's memory VMs may use. The default is all that libvirt reports.
+    /// How much of the host's memory VMs may use, including huge pages. The default is all that libvirt reports, less
+    /// `reserve_percent`.
     "memory" new: Memory(2049..1 << 23) => memory_mib;
     /// How many of the host's logical CPUs VMs may use. The default is all that libvirt reports.
     "cpus" new: PROCESSORS => cpus;
@@ -234,6 +235,9 @@ rows! { const DOMAIN_NODE {
 rows! { Placement {
     /// Lets Belay place VMs on a host beyond its memory and beyond `cpu_ratio`.
     "overcommit" new: Switch(Same) => overcommit;
+    /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
+    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](placement.md#huge-pages) a strict limit.
+    "reserve_percent" new: Number(0, 90) => reserve_percent;
     /// The maximum number of vCPUs per CPU of a host. Without it, vCPUs are not limited, and only affect which host is the
     /// least loaded.
     "cpu_ratio" new: Number(1, 1000) => cpu_ratio;
@@ -252,7 +256,8 @@ rows! { Placement {
     /// shut down, and start on the same host after its reboot.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;
     /// How long VMs may take to leave a host that is [shutting down](reboots.md). Belay cancels a slow migration early enough
-    /// to shut the guest down instead. The same timeout applies to the drain of [a faulty host before it is
+    /// to shut the guest down instead. Unless you set it, it is extended to at most 28 minutes while migrations make progress.
+    /// The same timeout applies to the drain of [a faulty host before it is
     /// fenced](fencing.md#fencing-a-host-that-still-responds).
     "shutdown_timeout" new: Duration => shutdown_timeout = Span::seconds(300);
     /// How long a VM with `on_shutdown="return"` waits for its host before it starts on another one.
@@ -264,7 +269,7 @@ rows! { Placement {
     /// have no route. An example is `gateways="br0=192.0.2.1 lan.20=198.51.100.1"`. Each name is that of a bridge or a libvirt
     /// network. If the VMs' definitions name a VLAN, append it after a dot.
     "gateways" new: Text;
-} other fields { affinities, gateways }}
+} other fields { affinities, gateways, shutdown_timeout_is_fixed }}
 
 rows! { Affinity {
     /// The rule's name. It must be unique.
@@ -361,6 +366,9 @@ rows! { Vm {
     "max_pause" new: Duration => max_pause = Span::seconds(5);
     /// Whether Belay may migrate the VM to [balance the load](placement.md#load-balancing).
     "balance" new: Switch(Same) => balance = true;
+    /// Whether Belay migrates the VM only to hosts that have [all CPU features](migrations.md#hosts-with-different-cpus) with
+    /// which its guest started. With 0, a guest with `host-passthrough` can crash after a migration.
+    "compare_cpu" new: Switch(Same) => compare_cpu = true;
     /// Alternative addresses of the hosts for migrations of this VM. Write `member:target` pairs, separated by commas, where
     /// `member` is the name of a host and `target` is the address to use for it.
     "migration_mapping": Mapping;

@@ -25,7 +25,7 @@ fn the_parts_of_a_definition_are_read() {
     );
     assert_eq!(definition.name, "a");
     assert_eq!(definition.uuid.as_deref(), Some("11111111-2222-3333-4444-55555555555a"));
-    assert_eq!(definition.size, Some(Size { memory_mib: 2048, vcpus: 4 }));
+    assert_eq!(definition.size, Some(Size::new(2048, 4)));
     assert_eq!(definition.machine.as_deref(), Some("q35"));
     assert_eq!(definition.emulator.as_deref(), Some("/usr/bin/qemu"));
     assert_eq!(definition.loader.as_deref(), Some("/fw/code.fd"));
@@ -96,7 +96,7 @@ fn interfaces_and_devices_of_the_host_are_read() {
 
 #[test]
 fn a_size_has_the_units_of_libvirt() {
-    let is = |memory_mib, vcpus| Some(Size { memory_mib, vcpus });
+    let is = |memory_mib, vcpus| Some(Size::new(memory_mib, vcpus));
     assert_eq!(inside("<memory>2097152</memory><vcpu>4</vcpu>").size, is(2048, 4));
     assert_eq!(inside("<memory unit='MB'>1000</memory><vcpu placement='static'>2</vcpu>").size, is(954, 2));
     assert_eq!(inside("<memory unit='b'>1</memory>").size, is(1, 1));

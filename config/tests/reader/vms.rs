@@ -87,6 +87,7 @@ fn every_used_attribute_reaches_the_model() {
         vcpus: None,
     };
     let expected = Vm {
+        compare_cpu: true,
         self_fence: false,
         definition: folders(&["/a", "/b/"]),
         define: false,
