@@ -24,3 +24,5 @@ mod show;
 pub mod state;
 pub mod what_if;
 pub mod work;
+
+pub use show::{DrainForecast, Fate};

@@ -121,9 +121,10 @@ impl<'a> Overview<'a> {
         let found = &self.membership.get(from)?.check.found;
         let movable = |member: &'a ServiceName| {
             let (record, service) = (self.services.get(member)?, self.context.cluster()?.services.get(member)?);
-            let (vm, wanted) = (service.kind.vm()?, record.placement_request(member, &service.policy));
+            let (vm, wanted) = (service.kind.vm()?, self.move_request(member, record, &service.policy));
             let can_migrate = vm.migrate == Migration::Live
                 && !record.has_host_device
+                && record.unmigratable.is_none()
                 && !found.iter().any(|it| it.finding.kind == FindingKind::Migration && it.names(member));
             let is_healthy = record.phase == Phase::Started { owner: from }
                 && record.fault().is_none()

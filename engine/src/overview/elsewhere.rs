@@ -6,47 +6,72 @@ use crate::state::State;
 use crate::state::services::Rank;
 use belay_proto::check::FindingKind;
 use belay_proto::control::QuorumDevice;
+use belay_proto::migration::Unmigratable;
 use belay_proto::{Code, NodeId, NodeMode, ServiceName};
 use std::collections::BTreeSet;
 
+/// How the VMs of a host get to another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Leaves {
+    ByRestart,
+    ByMigration,
+}
+
 impl<'a> Overview<'a> {
     /// Those of `names` for which no host would be found if host `lost` failed.
-    ///
-    /// This repeats the greedy placement of `plan/starts.rs` on a copy of the input, with dependencies placed first. It
-    /// is much cheaper than a what-if simulation (`what_if`).
     pub(crate) fn stranded(
         self,
         input: &Input,
         lost: NodeId,
         names: &BTreeSet<&'a ServiceName>,
     ) -> Vec<&'a ServiceName> {
+        let places = self.place_elsewhere(input, lost, names, Leaves::ByRestart);
+        places.into_iter().filter(|(_, place)| place.is_err()).map(|(name, _)| name).collect()
+    }
+
+    /// The new host of each of `names` if they all had to leave host `from`, or else the obstacles on the other hosts.
+    ///
+    /// This repeats the greedy placement of `plan/starts.rs` on a copy of the input, with dependencies placed first. It
+    /// is much cheaper than a what-if simulation (`what_if`).
+    pub(crate) fn place_elsewhere(
+        self,
+        input: &Input,
+        from: NodeId,
+        names: &BTreeSet<&'a ServiceName>,
+        how: Leaves,
+    ) -> Vec<(&'a ServiceName, Result<NodeId, Vec<Candidate>>)> {
         let wanted = |name: &'a ServiceName| {
-            Some(PlacementRequest {
-                owner: None,
-                ..self.services.get(name)?.placement_request(name, self.context.policy(name)?)
-            })
+            let (record, policy) = (self.services.get(name)?, self.context.policy(name)?);
+            let request = match how {
+                Leaves::ByRestart => record.placement_request(name, policy),
+                Leaves::ByMigration => self.move_request(name, record, policy),
+            };
+            Some(PlacementRequest { owner: None, ..request })
         };
         let (mut input, mut all) = (input.clone(), Vec::from_iter(names.iter().copied().filter_map(wanted)));
-        input.mark_offline(lost);
-        all.iter().for_each(|it| input.remove(it.name, Some(it.policy), it.size, lost));
+        input.mark_offline(from);
+        all.iter().for_each(|it| input.remove(it.name, Some(it.policy), it.size, from));
         all.sort_by_cached_key(|it| {
             let waits_for =
                 self.context.chain_from(it.name, |_| true).take_while(|other| names.contains(other)).count();
             (waits_for, Rank::of(self.context, it.name, Some(it.policy)))
         });
-        let mut stranded = Vec::new();
+        let (mut places, mut stranded) = (Vec::new(), Vec::new());
         for it in &all {
             let is_first =
                 self.context.rules().of_service(it.name).group.is_some_and(|group| !input.group_has_host(group));
             let group = self.group(it.name).map(|(other, _)| other).filter(|other| is_first && names.contains(other));
             let companions: Vec<PlacementRequest<'_>> = group.filter_map(wanted).collect();
             let may_start = it.policy.depend.as_ref().is_none_or(|other| !stranded.contains(&other));
-            match best(&input.evaluate_hosts(it, &companions, &self.penalties(it.name))) {
-                Some(host) if may_start => input.add(it.name, Some(it.policy), it.size, host),
-                _ => stranded.push(it.name),
+            let candidates = input.evaluate_hosts(it, &companions, &self.penalties(it.name));
+            let place = best(&candidates).filter(|_| may_start).ok_or(candidates);
+            match place {
+                Ok(host) => input.add(it.name, Some(it.policy), it.size, host),
+                Err(_) => stranded.push(it.name),
             }
+            places.push((it.name, place));
         }
-        stranded
+        places
     }
 
     /// Evaluates the other hosts for a running service. A host that could take the service but not its whole affinity
@@ -76,8 +101,9 @@ impl<'a> Overview<'a> {
 
     fn pinned_itself(self, name: &ServiceName, input: &Input) -> Option<String> {
         let (record, policy) = (self.services.get(name)?, self.context.policy(name)?);
-        if record.has_host_device {
-            return Some("it has a device of its host".to_owned());
+        let of_definition = record.has_host_device.then_some(Unmigratable::HostDevice);
+        if let Some(why) = of_definition.or(record.unmigratable.filter(|why| why.is_certain())) {
+            return Some(why.describe().to_owned());
         }
         let wanted = PlacementRequest { group_comes: true, ..record.placement_request(name, policy) };
         let lasting = |host: NodeId| match input.obstacle(&wanted, host) {
@@ -85,7 +111,9 @@ impl<'a> Overview<'a> {
             Some(it @ (Obstacle::Apart(_) | Obstacle::NotEmpty | Obstacle::Exclusive)) => {
                 Some(self.describe_obstacle(name, host, it))
             }
-            _ => self.lacks(name, host).map(|it| format!("{}: {}", self.context.node_name(host), it.text)),
+            _ => self
+                .cpu_mismatch(name, record, host)
+                .or_else(|| self.lacks(name, host).map(|it| format!("{}: {}", self.context.node_name(host), it.text))),
         };
         // If there is no other active host at all, the service does not count as pinned. That is a temporary condition,
         // and no reason to stop a VM.

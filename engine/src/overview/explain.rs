@@ -90,7 +90,7 @@ impl<'a> Overview<'a> {
             }
             None => input.obstacle(&record.placement_request(name, policy), node)?,
         };
-        Some((what, self.describe_obstacle(name, node, what)))
+        Some((what, self.describe_obstacle_of(name, Some(record), node, what)))
     }
 
     /// Why no other host can take a running service.
@@ -112,6 +112,17 @@ impl<'a> Overview<'a> {
 
     /// An obstacle as a sentence about the host.
     pub(crate) fn describe_obstacle(self, name: &ServiceName, node: NodeId, obstacle: Obstacle) -> String {
+        self.describe_obstacle_of(name, self.services.get(name), node, obstacle)
+    }
+
+    /// Like `describe_obstacle`, also for a record that has been taken out of `services` to be modified.
+    fn describe_obstacle_of(
+        self,
+        name: &ServiceName,
+        record: Option<&ServiceRecord>,
+        node: NodeId,
+        obstacle: Obstacle,
+    ) -> String {
         let here = self.context.node_name(node);
         match obstacle {
             Obstacle::Offline => format!("{here} is not online"),
@@ -132,6 +143,7 @@ impl<'a> Overview<'a> {
                     None => format!("{here} has not said yet whether {unit} is active"),
                 }
             }
+            Obstacle::Cpu => record.and_then(|record| self.cpu_mismatch(name, record, node)).unwrap_or_default(),
             Obstacle::Suspect(other) => {
                 format!("a copy may have been left on {}, so it may not start on {here}", self.context.node_name(other))
             }
@@ -152,6 +164,9 @@ impl<'a> Overview<'a> {
                 )
             }
             Obstacle::Memory { needs, free } => format!("{here} has {free} of {needs} MiB free"),
+            Obstacle::HugePages { page, needs, free } => {
+                format!("{here} has {free} of {needs} MiB free in huge pages of {page}")
+            }
             Obstacle::Vcpus { needs, free } => format!("{here} has {free} of {needs} CPUs free"),
             Obstacle::Tried => format!("it could not be started on {here}"),
         }
@@ -205,6 +220,16 @@ impl<'a> Overview<'a> {
             *details = format!("{details}; {} has room, but is in {}", self.context.node_name(host), mode.word());
         }
         wait
+    }
+
+    /// Why no host can receive a migration, if the CPU of one of them is among the reasons.
+    pub(crate) fn cpus_in_the_way(self, name: &ServiceName, candidates: &[Candidate]) -> Option<String> {
+        let obstacles = || candidates.iter().filter_map(|host| Some((host.node, host.obstacle?)));
+        let worth_naming = obstacles().filter(|(_, what)| *what == Obstacle::Cpu || what.is_caused_by_other_services());
+        let described = worth_naming.map(|(node, what)| self.describe_obstacle(name, node, what));
+        obstacles()
+            .any(|(_, what)| what == Obstacle::Cpu)
+            .then(|| described.take(NAMED).collect::<Vec<_>>().join(", and "))
     }
 
     /// Why no host can take a service.

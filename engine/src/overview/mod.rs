@@ -4,6 +4,7 @@
 //! the conditions that a start has to wait for.
 
 mod balance;
+mod cpus;
 mod depend;
 mod disks;
 mod elsewhere;
@@ -28,7 +29,8 @@ use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::CannotStart;
 use belay_config::model::{Policy, Service};
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName, Size};
+use belay_proto::{Code, FeatureGate, HostFacts, NodeId, NodeMode, ServiceName, Size};
+pub(crate) use elsewhere::Leaves;
 pub(crate) use hangs::Spared;
 pub(crate) use health::Stays;
 pub(crate) use remaining::Remaining;
@@ -68,11 +70,17 @@ impl<'a> Overview<'a> {
         })
     }
 
-    /// The memory and CPUs that a host offers: from the configuration, else as the host reported; `None` if unknown.
+    /// The memory and CPUs that a host offers: from the configuration, else as the host reported, less its reserve;
+    /// `None` if unknown.
     pub(crate) fn capacity(self, node: NodeId) -> (Option<u64>, Option<u32>) {
         let configured = self.context.host(node);
-        let facts = self.membership.get(node).and_then(|record| record.facts);
-        let memory = configured.and_then(|node| node.memory_mib).or(facts.map(|facts| facts.memory_mib));
+        let facts = self.membership.get(node).and_then(|record| record.facts.as_ref());
+        let without_reserve = |facts: &HostFacts| {
+            let ordinary = facts.memory_mib.saturating_sub(facts.huge_pages.map_or(0, |pools| pools.reserved_mib()));
+            let reserve = ordinary.saturating_mul(self.context.reserve_percent().unwrap_or(0).into()) / 100;
+            facts.memory_mib.saturating_sub(reserve)
+        };
+        let memory = configured.and_then(|node| node.memory_mib).or_else(|| facts.map(without_reserve));
         let cpus = configured.and_then(|node| node.cpus).or(facts.map(|facts| facts.cpus));
         (memory, cpus)
     }
@@ -112,6 +120,8 @@ impl<'a> Overview<'a> {
 
     fn hosts_with(self, loads: &Loads) -> Option<Input> {
         let config = self.context.config()?;
+        let pools_are_limits = !config.placement.overcommit
+            && (self.context.reserve_percent().is_some() || self.context.predicts_failover);
         let host = |(id, node): (NodeId, &NodeRecord)| {
             let (memory_mib, cpus) = self.capacity(id);
             let memory_limit = if config.placement.overcommit { None } else { memory_mib };
@@ -132,11 +142,16 @@ impl<'a> Overview<'a> {
                     cpus,
                     memory_limit,
                     vcpu_limit,
+                    pools: node.facts.as_ref().and_then(|facts| facts.huge_pages),
+                    pools_are_limits,
+                    cpu_is_pending: node.facts.as_ref().is_some_and(|facts| facts.cpu_is_pending),
                 },
             )
         };
+        let cpus = self.membership.iter().filter_map(|(id, node)| Some((id, node.cpu()?.clone()))).collect();
         let input =
-            Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect());
+            Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect())
+                .with_cpus(cpus);
         if self.context.rules().units().is_empty() || !self.context.has(FeatureGate::HostHealthCounts) {
             return Some(input);
         }
@@ -255,6 +270,7 @@ pub(crate) fn size_of(policy: Option<&Policy>, record: &ServiceRecord) -> Size {
     Size {
         memory_mib: policy.and_then(|policy| policy.memory_mib).unwrap_or(reported.memory_mib),
         vcpus: policy.and_then(|policy| policy.vcpus).unwrap_or(reported.vcpus),
+        ..reported
     }
 }
 
@@ -270,6 +286,7 @@ impl ServiceRecord {
             tried: &self.attempts.tried,
             avoid: self.attempts.avoid,
             group_comes: false,
+            cpu: None,
         }
     }
 

@@ -7,7 +7,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_reasons::MoveWait;
 use belay_proto::kinds::Kinds;
 use belay_proto::text::several;
-use belay_proto::{NodeId, NodeMode, ServiceName};
+use belay_proto::{NodeId, NodeMode, ServiceName, Span};
 
 /// The services that remain on a host that is being drained, grouped by their progress.
 #[derive(Debug, Default)]
@@ -103,7 +103,13 @@ impl Overview<'_> {
     /// a countdown would be out of date.
     pub(crate) fn describe_leaving(self, host: NodeId) -> String {
         let remaining = self.remaining_on(host);
-        let limit = self.context.shutdown_timeout();
+        let (timeout, extension) = (self.context.shutdown_timeout(), self.context.longest_shutdown_extension());
+        let limit = match self.membership.get(host) {
+            Some(node) if !node.shutdown_extension.is_zero() && !extension.is_zero() => {
+                format!("{} while its migrations make progress", Span(timeout.0 + extension.0))
+            }
+            _ => timeout.to_string(),
+        };
         let verb =
             if self.membership.get(host).is_some_and(NodeRecord::shuts_down) { "shutting down" } else { "leaving" };
         match remaining.count() {

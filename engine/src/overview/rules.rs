@@ -46,7 +46,7 @@ impl<'a> Overview<'a> {
             record.remove_from(&mut input, other, self.context.policy(other));
         }
         let wanted = |(other, record): (&'r ServiceName, &'r ServiceRecord)| {
-            Some(record.placement_request(other, self.context.policy(other)?))
+            Some(self.move_request(other, record, self.context.policy(other)?))
         };
         let companions: Vec<PlacementRequest<'r>> = others.into_iter().filter_map(wanted).collect();
         let first = PlacementRequest { tried: failed_on, ..record.placement_request(name, self.context.policy(name)?) };
@@ -83,7 +83,7 @@ impl<'a> Overview<'a> {
     where
         'a: 'r,
     {
-        let wanted = record.placement_request(name, policy);
+        let wanted = self.move_request(name, record, policy);
         if record.moves.follows.is_some() {
             return (PlacementRequest { group_comes: true, ..wanted }, Vec::new());
         }
@@ -96,7 +96,10 @@ impl<'a> Overview<'a> {
             return (wanted, Vec::new());
         }
         let companion = |(other, record): (&'r ServiceName, &'r ServiceRecord)| {
-            Some(PlacementRequest { group_comes: true, ..record.placement_request(other, self.context.policy(other)?) })
+            Some(PlacementRequest {
+                group_comes: true,
+                ..self.move_request(other, record, self.context.policy(other)?)
+            })
         };
         (PlacementRequest { group_comes: true, ..wanted }, others.into_iter().filter_map(companion).collect())
     }

@@ -8,7 +8,7 @@ use super::domain::permits;
 use super::input::{Input, PlacementRequest};
 use crate::mutant::{self, Mutant};
 use belay_config::model::Affinity;
-use belay_proto::{NodeId, ServiceName};
+use belay_proto::{NodeId, ServiceName, Size};
 
 impl Input {
     fn affinity(&self, rule: usize) -> Option<&Affinity> {
@@ -55,9 +55,11 @@ impl Input {
         let host = self.host(node);
         host.memory_free().is_some_and(|free| memory > free)
             || host.vcpus_free().is_some_and(|free| vcpus > free)
+            || host.pool_obstacle(all().map(|service| service.size).fold(Size::default(), Size::plus)).is_some()
             || all().any(|service| {
                 !permits(&self.config, service.policy, node)
                     || self.lacks_unit(service.policy, node)
+                    || self.lacks_cpu(service, node)
                     || self.broken_rule(service, node).is_some()
             })
     }

@@ -4,7 +4,7 @@
 //! compared by these criteria, and a later one only breaks ties of the earlier ones:
 //!
 //! 1. It is not the host to avoid, such as the one on which the service has just failed.
-//! 2. Its last check found everything that the service needs.
+//! 2. Its last check found everything that the service needs, and its memory pools have room (`pools.rs`).
 //! 3. It can take the service's whole affinity group.
 //! 4. It is healthier.
 //! 5. It can write its store, and is not a candidate for evacuation (`in_trouble`).
@@ -19,6 +19,7 @@ use super::domain::{Preference, permits};
 use super::input::{Host, Input, PlacementRequest};
 use crate::abilities::Abilities;
 use crate::mutant::{self, Mutant};
+use belay_proto::huge_pages::PageSize;
 use belay_proto::{Code, NodeId, NodeMode};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,8 @@ pub enum Obstacle {
     Domain,
     /// A systemd unit that the service requires is not active there.
     Unit,
+    /// The service is to migrate, and the host's CPU lacks something that its guest has.
+    Cpu,
     /// A failed stop may have left a copy on this other host.
     Suspect(NodeId),
     /// The service is exclusive, and other services run there.
@@ -52,6 +55,15 @@ pub enum Obstacle {
     Apart(usize),
     /// It has too little memory.
     Memory {
+        /// What the service needs, in MiB.
+        needs: u64,
+        /// What is free, in MiB.
+        free: u64,
+    },
+    /// It has too few free huge pages.
+    HugePages {
+        /// Their size.
+        page: PageSize,
         /// What the service needs, in MiB.
         needs: u64,
         /// What is free, in MiB.
@@ -75,11 +87,17 @@ impl Obstacle {
         match self {
             Self::Offline => Code::NoNode,
             Self::NotReady | Self::CutOff => Code::Again,
-            Self::Mode(_) | Self::Domain | Self::Memory { .. } | Self::Vcpus { .. } => Code::Domain,
-            Self::Suspect(_) => Code::Fencing,
-            Self::NoAgent | Self::Unit | Self::NotEmpty | Self::Exclusive | Self::Together(_) | Self::Apart(_) => {
-                Code::Depend
+            Self::Mode(_) | Self::Domain | Self::Memory { .. } | Self::HugePages { .. } | Self::Vcpus { .. } => {
+                Code::Domain
             }
+            Self::Suspect(_) => Code::Fencing,
+            Self::NoAgent
+            | Self::Unit
+            | Self::Cpu
+            | Self::NotEmpty
+            | Self::Exclusive
+            | Self::Together(_)
+            | Self::Apart(_) => Code::Depend,
             Self::Tried => Code::Failure,
         }
     }
@@ -92,6 +110,7 @@ impl Obstacle {
             | Self::Together(_)
             | Self::Apart(_)
             | Self::Memory { .. }
+            | Self::HugePages { .. }
             | Self::Vcpus { .. } => true,
             Self::Offline
             | Self::NotReady
@@ -100,6 +119,7 @@ impl Obstacle {
             | Self::Mode(_)
             | Self::Domain
             | Self::Unit
+            | Self::Cpu
             | Self::Suspect(_)
             | Self::Tried => false,
         }
@@ -177,7 +197,7 @@ impl Input {
             let splits = obstacle.is_none() && self.splits(wanted, companions, *node);
             let rank = (
                 wanted.avoid == Some(*node),
-                penalties.unfit.contains(node),
+                penalties.unfit.contains(node) || host.full_pool(wanted.size).is_some(),
                 splits,
                 penalties.weak.get(node).copied(),
                 host.in_trouble,
@@ -219,6 +239,11 @@ impl Input {
                 }
                 wanted.suspects.iter().find(|id| **id != node).map(|id| Obstacle::Suspect(*id))
             })
+            .or_else(|| {
+                (wanted.cpu.is_some() && self.host(node).cpu_is_pending && wanted.owner != Some(node))
+                    .then_some(Obstacle::NotReady)
+            })
+            .or_else(|| self.lacks_cpu(wanted, node).then_some(Obstacle::Cpu))
             .or_else(|| wanted.tried.contains(&node).then_some(Obstacle::Tried))
             .or_else(|| self.lacks_unit(wanted.policy, node).then_some(Obstacle::Unit))
             .or_else(|| self.no_room(wanted, node))
@@ -239,8 +264,8 @@ impl Input {
         if host.load.exclusive > 0 && !mutant::is(Mutant::ExclusiveIgnored) {
             return Some(Obstacle::Exclusive);
         }
-        if let Some(rule) = self.broken_rule(wanted, node) {
-            return Some(rule);
+        if let Some(obstacle) = self.broken_rule(wanted, node).or_else(|| host.pool_obstacle(wanted.size)) {
+            return Some(obstacle);
         }
         let (memory, vcpus) = (wanted.size.memory_mib, u64::from(wanted.size.vcpus));
         match (host.memory_free(), host.vcpus_free()) {
@@ -291,7 +316,7 @@ mod tests {
         policy: &'a Policy,
         none: &'a BTreeSet<NodeId>,
     ) -> PlacementRequest<'a> {
-        let size = Size { memory_mib, vcpus: 1 };
+        let size = Size::new(memory_mib, 1);
         PlacementRequest {
             name,
             policy,
@@ -301,6 +326,7 @@ mod tests {
             tried: none,
             avoid: None,
             group_comes: false,
+            cpu: None,
         }
     }
 
@@ -308,7 +334,7 @@ mod tests {
     fn a_service_goes_to_the_emptiest_host_with_enough_memory() {
         let (policy, none, c) = (Policy::default(), BTreeSet::new(), vm("c"));
         let mut input = hosts([100, 1000, 1000]);
-        input.add(&vm("a"), None, Size { memory_mib: 10, vcpus: 1 }, NodeId(2));
+        input.add(&vm("a"), None, Size::new(10, 1), NodeId(2));
         let candidates = input.evaluate_hosts(&wanted(&c, 500, &policy, &none), &[], &Penalties::default());
         assert_eq!(best(&candidates), Some(NodeId(3)));
         assert_eq!(candidates[0].obstacle, Some(Obstacle::Memory { needs: 500, free: 100 }));

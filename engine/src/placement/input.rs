@@ -9,7 +9,9 @@ use super::rules::RuleIndex;
 use crate::mutant::{self, Mutant};
 use belay_config::Validated;
 use belay_config::model::Policy;
+use belay_proto::cpu::Cpu;
 use belay_proto::health::HealthReport;
+use belay_proto::huge_pages::{HugeMemory, Pools};
 use belay_proto::{NodeId, ServiceName, Size};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +28,8 @@ pub struct Input {
     ties: AffinityCounts,
     /// The hosts' health reports, which say which systemd units are active. Empty if no unit requirements apply.
     reports: BTreeMap<NodeId, Arc<HealthReport>>,
+    /// The CPUs of the hosts that have reported one.
+    cpus: BTreeMap<NodeId, Arc<Cpu>>,
     /// The size assumed for services of unknown size when hosts are ranked. It is never used for capacity limits.
     pub(super) guess: Size,
 }
@@ -51,6 +55,12 @@ pub struct Host {
     pub memory_limit: Option<u64>,
     /// The virtual CPUs for services; `None` for no limit.
     pub vcpu_limit: Option<u64>,
+    /// Its huge pages; `None` if unknown.
+    pub pools: Option<Pools>,
+    /// Whether a lack of room in one of its pools excludes the host. Otherwise it only lowers its rank (`pools.rs`).
+    pub pools_are_limits: bool,
+    /// Whether its CPU may have changed, and it has not reported the new one yet.
+    pub cpu_is_pending: bool,
 }
 
 /// The sum over all services of one host.
@@ -66,15 +76,18 @@ pub struct HostLoad {
     pub memory_mib: u64,
     /// Their virtual CPUs.
     pub vcpus: u64,
+    /// The part of their memory that must be in huge pages.
+    pub huge_pages_mib: HugeMemory,
 }
 
 impl HostLoad {
     /// This load plus that of the VMs that Belay does not manage.
     pub(crate) fn plus(self, unmanaged: Option<Size>) -> Self {
-        let Size { memory_mib, vcpus } = unmanaged.unwrap_or_default();
+        let Size { memory_mib, vcpus, huge_pages_mib } = unmanaged.unwrap_or_default();
         Self {
             memory_mib: self.memory_mib.saturating_add(memory_mib),
             vcpus: self.vcpus.saturating_add(vcpus.into()),
+            huge_pages_mib: self.huge_pages_mib.plus(huge_pages_mib),
             ..self
         }
     }
@@ -129,13 +142,27 @@ pub struct PlacementRequest<'a> {
     /// Whether the rest of its affinity group moves with it or is already on the target, so that the group's current
     /// location is no obstacle.
     pub group_comes: bool,
+    /// For a live migration, the CPU that the guest keeps. A start has none, because the guest boots with what it finds.
+    pub cpu: Option<&'a Cpu>,
 }
 
 impl Input {
     /// Hosts without services.
     #[must_use]
     pub fn new(config: Arc<Validated>, rules: Arc<RuleIndex>, hosts: BTreeMap<NodeId, Host>) -> Self {
-        Self { config, rules, hosts, ties: AffinityCounts::default(), reports: BTreeMap::new(), guess: Size::default() }
+        let (reports, cpus) = (BTreeMap::new(), BTreeMap::new());
+        Self { config, rules, hosts, ties: AffinityCounts::default(), reports, cpus, guess: Size::default() }
+    }
+
+    /// Adds the hosts' CPUs, which enables their comparison with that of a migrating guest.
+    pub(crate) fn with_cpus(self, cpus: BTreeMap<NodeId, Arc<Cpu>>) -> Self {
+        Self { cpus, ..self }
+    }
+
+    /// Whether a host is known to lack something of the CPU that a migrating guest has.
+    pub(crate) fn lacks_cpu(&self, wanted: &PlacementRequest<'_>, node: NodeId) -> bool {
+        let cpus = wanted.cpu.zip(self.cpus.get(&node));
+        wanted.owner != Some(node) && cpus.is_some_and(|(guest, host)| guest.mismatch_on(host).is_some())
     }
 
     /// Sets the affinity counts, for an input whose hosts were created with their loads already filled in.
@@ -168,6 +195,7 @@ impl Input {
             load.exclusive += u32::from(policy.is_some_and(|policy| policy.exclusive.is_some()));
             load.memory_mib = load.memory_mib.saturating_add(size.memory_mib);
             load.vcpus = load.vcpus.saturating_add(size.vcpus.into());
+            load.huge_pages_mib = load.huge_pages_mib.plus(size.huge_pages_mib);
         }
         self.ties.count(&self.rules, name, node, 1);
     }
@@ -181,6 +209,7 @@ impl Input {
             load.exclusive = load.exclusive.saturating_sub(exclusive);
             load.memory_mib = load.memory_mib.saturating_sub(size.memory_mib);
             load.vcpus = load.vcpus.saturating_sub(size.vcpus.into());
+            load.huge_pages_mib = load.huge_pages_mib.minus(size.huge_pages_mib);
         }
         self.ties.count(&self.rules, name, node, -1);
     }

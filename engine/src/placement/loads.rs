@@ -3,11 +3,12 @@
 
 use super::input::HostLoad;
 use super::rules::RuleIndex;
+use belay_proto::huge_pages::HugeMemory;
 use belay_proto::{NodeId, ServiceName, Size};
 use std::collections::BTreeMap;
 
 /// The size to assume for a service if no service has a known size.
-const USUAL_SIZE: Size = Size { memory_mib: 1024, vcpus: 1 };
+const USUAL_SIZE: Size = Size::new(1024, 1);
 
 /// What a service uses on each host on which it is counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,6 +33,8 @@ struct Sums {
     without_size: i32,
     memory_mib: i128,
     vcpus: i128,
+    /// The fields of `HugeMemory`, in their order.
+    huge_pages_mib: [i128; 3],
 }
 
 /// How many services of each rule and of each group run on each host.
@@ -53,6 +56,10 @@ impl Loads {
         sums.without_size += times * i32::from(demand.size == Size::default());
         sums.memory_mib += i128::from(times) * i128::from(demand.size.memory_mib);
         sums.vcpus += i128::from(times) * i128::from(demand.size.vcpus);
+        let HugeMemory { default_size, two_mib, one_gib } = demand.size.huge_pages_mib;
+        for (sum, mib) in sums.huge_pages_mib.iter_mut().zip([default_size, two_mib, one_gib]) {
+            *sum += i128::from(times) * i128::from(mib);
+        }
         if sums.services == 0 {
             self.hosts.remove(&node);
         }
@@ -61,12 +68,14 @@ impl Loads {
 
     pub(crate) fn of_host(&self, node: NodeId) -> HostLoad {
         let sums = self.hosts.get(&node).copied().unwrap_or_default();
+        let [default_size, two_mib, one_gib] = sums.huge_pages_mib.map(|sum| sum.try_into().unwrap_or(u64::MAX));
         HostLoad {
             services: sums.services.unsigned_abs(),
             exclusive: sums.exclusive.unsigned_abs(),
             without_size: sums.without_size.unsigned_abs(),
             memory_mib: sums.memory_mib.try_into().unwrap_or(u64::MAX),
             vcpus: sums.vcpus.try_into().unwrap_or(u64::MAX),
+            huge_pages_mib: HugeMemory { default_size, two_mib, one_gib },
         }
     }
 
@@ -76,9 +85,7 @@ impl Loads {
             let known = self.hosts.values().map(|sums| i128::from(sums.services - sums.without_size)).sum();
             self.hosts.values().map(of).sum::<i128>().checked_div(known)
         };
-        let size = |(memory, vcpus): (i128, i128)| {
-            Some(Size { memory_mib: memory.try_into().ok()?, vcpus: vcpus.try_into().ok()? })
-        };
+        let size = |(memory, vcpus): (i128, i128)| Some(Size::new(memory.try_into().ok()?, vcpus.try_into().ok()?));
         mean(|sums| sums.memory_mib).zip(mean(|sums| sums.vcpus)).and_then(size).unwrap_or(USUAL_SIZE)
     }
 }

@@ -19,6 +19,7 @@ mod choice;
 mod domain;
 mod input;
 mod loads;
+mod pools;
 mod rules;
 
 pub use balance::Threshold;

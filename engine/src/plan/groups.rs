@@ -81,7 +81,9 @@ fn meeting_place<'a>(overview: Overview<'a>, name: &'a ServiceName, record: &Ser
                 .policy(other)
                 .is_none_or(|policy| context.allows(policy, host) && overview.missing_unit(policy, host).is_none())
         };
-        membership.takes_services(host) && everyone().all(|(other, _)| allowed(other))
+        let can_migrate =
+            |other| overview.services.get(other).is_none_or(|it| overview.cpu_mismatch(other, it, host).is_none());
+        membership.takes_services(host) && everyone().all(|(other, _)| allowed(other) && can_migrate(other))
     };
     let mut count: BTreeMap<NodeId, usize> = BTreeMap::new();
     everyone().for_each(|(_, at)| *count.entry(at).or_default() += 1);

@@ -3,6 +3,8 @@
 //! A host that shuts down is drained like a host in maintenance. A service that cannot migrate, or has not migrated by
 //! its deadline, is stopped and started elsewhere. `on_shutdown` can select a different behaviour. Once the host is
 //! empty, its departure causes neither fencing nor a power-on, and its VMs migrate back when it returns.
+//!
+//! All deadlines count from the last progress of the host's migrations, up to `Context::longest_shutdown_extension`.
 //! `cancel_moves.rs` cancels migrations that take too long.
 
 use super::{Plan, never};

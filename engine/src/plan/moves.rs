@@ -354,7 +354,8 @@ fn target(
     tried.insert(wanted.from);
     let attempts =
         PlacementAttempts { prefer: wanted.to, avoid: Some(wanted.from), tried, ..PlacementAttempts::default() };
-    let mut trial = ServiceRecord { attempts, size: record.size, ..ServiceRecord::new(record.phase.clone()) };
+    let (size, guest_cpu) = (record.size, record.guest_cpu.clone());
+    let mut trial = ServiceRecord { attempts, size, guest_cpu, ..ServiceRecord::new(record.phase.clone()) };
     if wanted.why == MoveReason::Follow {
         trial.moves.follows = record.moves.follows;
     }
@@ -385,6 +386,9 @@ fn target(
         }
         None if !record.moves.failed.is_empty() => Err(NoTarget::Exhausted),
         None => {
+            if let Some(obstacles) = overview.cpus_in_the_way(name, &candidates) {
+                return wait(Code::Depend, MoveBlocker::Cpus(obstacles));
+            }
             let blocker = overview.no_host_reason(name, policy, &candidates);
             wait(blocker.code, blocker.into())
         }

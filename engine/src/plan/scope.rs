@@ -61,7 +61,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         EntryPayload::Config { text } => *text == context.config_text,
         EntryPayload::Silent { node, .. } => !membership.is_online(*node),
         EntryPayload::Facts { host, .. } => {
-            sender.is_some_and(|sender| sender.facts == Some(*host) || !sender.takes_services())
+            sender.is_some_and(|sender| sender.facts.as_ref() == Some(host) || !sender.takes_services())
         }
         EntryPayload::Inventory { .. } => {
             membership.takes_services(entry.from)

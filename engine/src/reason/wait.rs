@@ -81,6 +81,8 @@ pub enum MoveBlocker {
     Copy(NodeId),
     /// No host has the capacity for its whole affinity group.
     GroupIsTooLarge,
+    /// The hosts that have room lack CPU features of its guest. This is the obstacle on each host.
+    Cpus(String),
 }
 
 belay_proto::since! {
@@ -92,6 +94,6 @@ belay_proto::since! {
     enum MoveBlocker {
         V0_4: Blocked { blocker, details }, Job(job), Slot(host), TargetLacks { host, finding }, Obstacle(obstacle),
             Failed(error), SourceIsUnresponsive(host), TargetsAreNotReady, StorageHangs(place), QemuHangs, Copy(host),
-            GroupIsTooLarge;
+            GroupIsTooLarge, Cpus(obstacles);
     }
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod corosync;
 mod daemon_grace;
 mod disk_locks;
+mod drain;
 mod events;
 mod fencing;
 mod forecast;
@@ -21,5 +22,6 @@ mod serving;
 mod status;
 mod vms;
 
+pub use drain::{DrainForecast, Fate};
 pub(crate) use events::event;
 pub(crate) use forecast::forecast;

@@ -145,6 +145,7 @@ fn move_blocker(context: &Context, blocker: &MoveBlocker) -> String {
         MoveBlocker::Job(_)
         | MoveBlocker::TargetLacks { .. }
         | MoveBlocker::Obstacle(_)
+        | MoveBlocker::Cpus(_)
         | MoveBlocker::Failed(_)
         | MoveBlocker::StorageHangs(_)
         | MoveBlocker::QemuHangs => legacy_text::of_move(context, blocker),

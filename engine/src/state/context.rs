@@ -58,6 +58,10 @@ pub(crate) struct Context {
     /// When Belay next checks the load balance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) balances_at: Option<Timestamp>,
+    /// Set in the copy of the state on which `what_if` plays the loss of a host. A VM then has a place only where the
+    /// memory pools have room for it, although the real cluster may try another host as a last resort.
+    #[serde(skip)]
+    pub(crate) predicts_failover: bool,
     pub(crate) journal: Journal,
 }
 
@@ -81,6 +85,11 @@ impl Context {
     /// The rolling update that is in progress or paused, if any.
     pub(crate) fn patch_run(&self) -> Option<&PatchRun> {
         self.patch.as_ref().filter(|run| !run.has_ended)
+    }
+
+    /// The share of each host's ordinary memory that is kept for the host itself, if one is configured.
+    pub(crate) fn reserve_percent(&self) -> Option<u32> {
+        self.cluster()?.placement.reserve_percent.filter(|_| self.has(FeatureGate::HardwareCounts))
     }
 
     /// Whether automatic load balancing is enabled.
@@ -193,6 +202,6 @@ belay_proto::since! {
         FIRST: index, time, config_text, configured, locked, disarmed, journal;
         POWER: shutdown, hosts_shut_down, hosts_go_in_a_row, wall_clock;
         V0_3: patch, balances_at;
-        [skipped: protocol, config, rules]
+        [skipped: predicts_failover, protocol, config, rules]
     }
 }

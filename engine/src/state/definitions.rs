@@ -27,7 +27,7 @@ use belay_proto::definition::Choices;
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, FeatureGate, Index, NodeId, RequestId, ServiceName, Timestamp};
+use belay_proto::{Code, DefinitionText, FeatureGate, Index, NodeId, RequestId, ServiceName, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -311,7 +311,8 @@ impl DefinitionEditor<'_> {
         let version = record.version;
         self.definitions.changed = self.context.index;
         self.checks.begin(self.context);
-        let size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
+        let mut size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
+        size.drop_newer_fields(self.context.protocol);
         self.services.definition_changed(vm, size, former, runs_with_it || owner.is_none());
         if self.context.has(FeatureGate::VmsAreKnownByUuid) {
             super::renamed::note_definition(self.services, vm, text);

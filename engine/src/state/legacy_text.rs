@@ -131,6 +131,7 @@ pub(crate) fn of_move(context: &Context, blocker: &MoveBlocker) -> String {
         MoveBlocker::StorageHangs(place) => format!("cannot migrate, because {place} does not answer"),
         MoveBlocker::QemuHangs => "cannot migrate, because its QEMU does not answer".to_owned(),
         MoveBlocker::Copy(host) => format!("a copy of it may be on {}, and must be gone first", name(host)),
+        MoveBlocker::Cpus(obstacles) => format!("cannot migrate, because {obstacles}"),
         MoveBlocker::GroupIsTooLarge => "no host has room for it and for those that must run with it".to_owned(),
     }
 }

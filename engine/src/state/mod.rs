@@ -142,6 +142,11 @@ impl State {
         (self.context.patch, self.context.balances_at) = (None, Some(Timestamp(u64::MAX)));
     }
 
+    /// For a what-if simulation of a failover: see `Context::predicts_failover`.
+    pub(crate) fn predict_failover(&mut self) {
+        self.context.predicts_failover = true;
+    }
+
     /// Makes the plans examine a service again in their next pass, as if the current entry had changed it.
     pub(crate) fn mark_as_changed(&mut self, name: &ServiceName) {
         self.services.touch(name);

@@ -56,7 +56,7 @@ impl State {
             EntryPayload::Unresponsive { kind, boot, running, reason } => {
                 self.apply_unresponsive(entry.from, kind, boot, running, reason);
             }
-            EntryPayload::Facts { kind, host, domains } => self.apply_facts(entry.from, kind, *host, domains),
+            EntryPayload::Facts { kind, host, domains } => self.apply_facts(entry.from, kind, host, domains),
             EntryPayload::StorageHangs { kind, domains, other_files } => {
                 self.apply_storage_hangs(entry.from, kind, domains, other_files)
             }
@@ -223,8 +223,18 @@ impl State {
     }
 
     /// A host reports its own size, and the sizes of its domains of one kind.
-    fn apply_facts(&mut self, from: NodeId, kind: &str, host: HostFacts, domains: &BTreeMap<DomainName, Size>) {
+    fn apply_facts(&mut self, from: NodeId, kind: &str, host: &HostFacts, domains: &BTreeMap<DomainName, Size>) {
+        if let Some(former) = self.node(from).and_then(|node| node.cpu())
+            && host.cpu.as_ref().is_some_and(|cpu| !cpu.is_like(former))
+        {
+            self.services.remember_cpus_on(from, &former.clone());
+        }
+        let differed = self.membership.cpus_differ();
         self.membership.note_facts(from, host);
+        if self.membership.cpus_differ() != differed {
+            // Hosts report the CPU models of their guests only while that matters.
+            self.services.refresh_all_on_hosts();
+        }
         for (domain, size) in domains {
             let Ok(name) = ServiceName::of_kind(kind, domain) else { continue };
             self.services.note_size(&name, *size);

@@ -4,6 +4,7 @@
 
 use super::State;
 use super::journal::event;
+use belay_config::definition::VmDefinition;
 use belay_proto::history::EventName;
 use belay_proto::{FeatureGate, Protocol};
 
@@ -41,6 +42,7 @@ impl State {
         if gains(FeatureGate::VmsComeBackAsTheyWere)
             || gains(FeatureGate::GuestsAreWatched)
             || gains(FeatureGate::DisksAreClaimed)
+            || gains(FeatureGate::HardwareCounts)
         {
             self.services.refresh_all_on_hosts();
         }
@@ -48,6 +50,15 @@ impl State {
         self.services.rebuild_index(&self.context);
         if gains(FeatureGate::ServicesRun) {
             super::resource_groups::after_upgrade(self);
+        }
+        if is_upgrade && gains(FeatureGate::HardwareCounts) {
+            // Hosts report the huge pages of running VMs, but only the definition has those of a stopped one.
+            for (vm, text) in self.definitions.texts() {
+                let size = VmDefinition::read(&text).ok().and_then(|definition| definition.size);
+                if let Some(size) = size.filter(|size| !size.huge_pages_mib.is_none()) {
+                    self.services.note_size(&vm, size);
+                }
+            }
         }
         if is_upgrade && gains(FeatureGate::VmsAreKnownByUuid) {
             for (vm, text) in self.definitions.texts() {

@@ -14,13 +14,17 @@ use super::journal::event;
 use belay_config::model::{DependMode, Policy};
 
 use belay_proto::history::EventName;
-use belay_proto::{BootId, Code, Index, NodeId, RequestId};
+use belay_proto::{BootId, Code, FeatureGate, Index, NodeId, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why no service starts or moves.
 pub(super) const GOES_DOWN: &str = "the cluster shuts down";
+
+/// How long a host may take to shut down while its migrations make progress. systemd forces the reboot or power-off
+/// after 30 minutes (`JobTimeoutSec` of `reboot.target`), and the other units need some time to stop too.
+const LONGEST_SHUTDOWN: Span = Span::seconds(28 * 60);
 
 /// A shutdown that an administrator or a UPS asked for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -43,6 +47,19 @@ impl Context {
     /// The time allowed for moving or stopping all services when a host or the cluster shuts down.
     pub(crate) fn shutdown_timeout(&self) -> Span {
         self.cluster().map_or(Span::ZERO, |config| config.placement.shutdown_timeout)
+    }
+
+    /// By how much the progress of migrations may postpone the deadlines of a host that shuts down.
+    ///
+    /// There is no extension if an administrator has set the timeout, or if the whole cluster is shutting down. Either
+    /// may be due to a UPS with a limited battery.
+    pub(crate) fn longest_shutdown_extension(&self) -> Span {
+        let is_default = self.cluster().is_some_and(|config| !config.placement.shutdown_timeout_is_fixed);
+        if is_default && !self.is_shutting_down() && self.has(FeatureGate::ShutdownsWaitForProgress) {
+            Span(LONGEST_SHUTDOWN.0.saturating_sub(self.shutdown_timeout().0))
+        } else {
+            Span::ZERO
+        }
     }
 
     /// How much of `shutdown_timeout` may pass before a service's stop must begin.
@@ -77,6 +94,12 @@ impl Context {
 }
 
 impl State {
+    /// By how much the progress of its migrations has postponed the deadlines of a host that is shutting down.
+    #[must_use]
+    pub fn shutdown_extension(&self, host: NodeId) -> Span {
+        self.node(host).map_or(Span::ZERO, |node| node.shutdown_extension)
+    }
+
     pub(super) fn shut_down(&mut self, id: &RequestId, by: &str) {
         if let Some(shutdown) = &mut self.context.shutdown {
             return shutdown.requests.push(id.clone());

@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_host_that_takes_over_the_other_sides_state_is_asked_again_what_it_runs() {
         let (mut one, mut two) = (cluster(), cluster());
-        let host = HostFacts { memory_mib: 1000, cpus: 1 };
+        let host = HostFacts::new(1000, 1);
         apply(&mut one, TWO, EntryPayload::Facts { kind: "vm".into(), host, domains: BTreeMap::new() });
         // Both had the same number of views, but the first has promised more terms and wins.
         meet(&mut one, 7, &[(ONE, 1)], None);

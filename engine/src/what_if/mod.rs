@@ -218,6 +218,7 @@ impl WhatIf {
                 return Err(WhatIfError::NotOnline(self.state.node_name(*node)));
             }
         }
+        self.state.predict_failover();
         self.online.retain(|node| !nodes.contains(node));
         nodes.iter().for_each(|node| self.world.lose(*node));
         self.change_view();

@@ -52,6 +52,8 @@ impl State {
         assignments.migrations = migrations;
         let withdraws_stops = self.overview().context.has(belay_proto::FeatureGate::StopsNeedLibvirt);
         changed |= std::mem::replace(&mut assignments.withdraws_stops, withdraws_stops) != withdraws_stops;
+        let hardware_counts = self.overview().context.has(FeatureGate::HardwareCounts);
+        changed |= std::mem::replace(&mut assignments.hardware_counts, hardware_counts) != hardware_counts;
         changed |= assign_unmanaged(self, me, assignments);
         changed |= addresses::assign(self.overview(), committed, assignments);
         changed |= order_check(self, me, &mut assignments.check);

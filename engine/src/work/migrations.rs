@@ -23,8 +23,12 @@ pub struct Migrations {
 pub struct Outgoing {
     /// The network path and bandwidth for the memory transfer.
     pub route: Route,
-    /// How long after its host has begun to shut down the cluster cancels this migration.
+    /// How long after its host has begun to shut down the cluster cancels this migration, without any extension.
     pub time_in_shutdown: Span,
+    /// By how much the progress of migrations has postponed that.
+    pub extension: Span,
+    /// The most by which it may be postponed.
+    pub longest_extension: Span,
 }
 
 impl Migrations {
@@ -45,7 +49,13 @@ impl Migrations {
                 bandwidth_mib: config.placement.migration_bandwidth,
                 shared_by: own().count().max(arriving).try_into().ok()?,
             };
-            Some((name.clone(), Outgoing { route, time_in_shutdown: context.time_before_stop(name) }))
+            let outgoing = Outgoing {
+                route,
+                time_in_shutdown: context.time_before_stop(name),
+                extension: membership.get(me)?.shutdown_extension,
+                longest_extension: context.longest_shutdown_extension(),
+            };
+            Some((name.clone(), outgoing))
         });
         Self { shuts_down: membership.get(me).is_some_and(NodeRecord::shuts_down), outgoing: outgoing.collect() }
     }

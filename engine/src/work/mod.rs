@@ -221,6 +221,8 @@ pub struct AssignedDefinition {
     pub disks: Option<KnownDisks>,
     /// The disk claims of a VM that this host owns; none before protocol 13.
     pub claims: Option<DiskClaims>,
+    /// For a VM that this host owns, what the cluster knows of its ability to migrate; none before protocol 13.
+    pub mobility: Option<AssignedMobility>,
     /// A differing definition that this host has found in libvirt and reported.
     pub found: Option<DefinitionText>,
     /// Whether an administrator has rejected the `found` definition.
@@ -234,6 +236,15 @@ pub struct AssignedDefinition {
     pub choices: Option<belay_proto::definition::Choices>,
     /// The VM's name before a rename, which libvirt may still use.
     pub former_name: Option<ServiceName>,
+}
+
+/// What the cluster knows of a running VM's ability to migrate. Its host reports what is missing or has changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AssignedMobility {
+    /// Whether the hosts have different CPUs, and the cluster does not know the model of this guest.
+    pub wants_cpu_model: bool,
+    /// What prevents its migration.
+    pub unmigratable: Option<belay_proto::migration::Unmigratable>,
 }
 
 /// Everything that this host's drivers need from the state. It is cheap to clone.
@@ -251,6 +262,8 @@ pub struct Assignments {
     pub inventory_wanted: Option<u64>,
     /// Whether the state has the sizes that this host reported. If not, the host must report them again.
     pub facts_known: bool,
+    /// Whether the active protocol can carry huge pages and CPUs. Reports from before that lack them.
+    pub hardware_counts: bool,
     /// Whether the cluster can withdraw a stop that has not reached libvirt. If not, the host keeps retrying the stop.
     pub withdraws_stops: bool,
     /// Whether all definitions are committed. Until then, no host may remove one from libvirt.

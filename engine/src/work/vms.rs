@@ -1,12 +1,13 @@
 //! What a host must know of the definition and the local state of a VM.
 
-use super::{AssignedDefinition, AssignedLocalState};
+use super::{AssignedDefinition, AssignedLocalState, AssignedMobility};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, knows_snapshots};
+use crate::state::services::guest_cpu::GuestCpu;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Service;
 use belay_proto::FeatureGate;
@@ -33,6 +34,11 @@ pub(super) fn assigned_definition(
         disks: service.host_history.ran_on.map(|_| definitions.disks(name)),
         claims: (context.has(FeatureGate::DisksAreClaimed) && service.phase.owner() == Some(me))
             .then(|| service.claims.clone()),
+        mobility: (context.has(FeatureGate::HardwareCounts) && service.phase.owner() == Some(me)).then(|| {
+            let has_model = service.guest_cpu.as_ref().is_some_and(GuestCpu::is_model);
+            let wants_cpu_model = !has_model && state.overview().membership.cpus_differ();
+            AssignedMobility { wants_cpu_model, unmigratable: service.unmigratable }
+        }),
         found: found.map(|found| found.text.clone()),
         reverted: found.is_some_and(|found| found.reverted),
         define,

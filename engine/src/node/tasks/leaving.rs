@@ -89,7 +89,10 @@ impl Leaving {
             self.quorate_ms = now.mono_ms;
             self.stops.clear();
         }
-        let elapsed = Span(now.ms_since(*self.began_ms.get_or_insert(now.mono_ms)));
+        // The time that went into an extension does not count, or a host that loses quorum late in a long drain would
+        // leave its guests no time to shut down.
+        let extension = replica.state().shutdown_extension(replica.me());
+        let elapsed = Span(now.ms_since(*self.began_ms.get_or_insert(now.mono_ms)).saturating_sub(extension.0));
         // Every membership change interrupts the quorum briefly, so only a longer loss means that this host is alone.
         let has_lost_quorum = now.ms_since(self.quorate_ms) > LEAVE_UNHEARD_AFTER_MS;
         if has_lost_quorum && how == Departure::ShutDown && self.stop_without_quorum(replica, step, drivers, elapsed) {

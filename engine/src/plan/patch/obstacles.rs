@@ -2,7 +2,7 @@
 //! the administrator.
 
 use super::HostUpdate;
-use crate::overview::Overview;
+use crate::overview::{Leaves, Overview};
 use crate::state::State;
 use crate::state::membership::record::NodeState;
 use belay_proto::check::{FindingKind, Found};
@@ -20,7 +20,8 @@ impl State {
         let movable =
             overview.services.on(host).map(|(name, _)| name).filter(|name| overview.pinned(name, &input).is_none());
         let movable = movable.collect();
-        let names: Vec<String> = overview.stranded(&input, host, &movable).iter().map(ToString::to_string).collect();
+        let places = overview.place_elsewhere(&input, host, &movable, Leaves::ByMigration).into_iter();
+        let names: Vec<String> = places.filter(|(_, place)| place.is_err()).map(|(name, _)| name.to_string()).collect();
         let room = || (!names.is_empty()).then(|| format!("the other hosts have no room for {}", several(&names)));
         self.lack_of_quorum(host).or_else(room)
     }

@@ -42,7 +42,9 @@ impl Membership {
             record.watchdog.ask(context, false);
         }
         record.storage.host_arrives(same_boot, std::mem::take(&mut record.ended));
-        record.shutdown_began.take_if(|_| !same_boot || record.incarnation != Some(member.incarnation));
+        if !same_boot || record.incarnation != Some(member.incarnation) {
+            (record.shutdown_began, record.shutdown_extension) = (None, belay_proto::Span::ZERO);
+        }
         record.incarnation = Some(member.incarnation);
         record.software = Some(member.software.clone());
         record.node_state = NodeState::Online;

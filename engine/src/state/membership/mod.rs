@@ -35,6 +35,9 @@ use record::{Evacuation, NodeRecord, NodeState, ReadyFor};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A shutdown is not extended by less, so that a host whose VMs leave within seconds keeps its plain timeout.
+const SMALLEST_EXTENSION: Span = Span::seconds(30);
+
 /// An alarm is raised when a host has been absent for this long.
 pub(crate) const LONG_MISSING: Span = Span::seconds(600);
 
@@ -289,11 +292,29 @@ impl Membership {
         }
     }
 
-    /// Records a host's memory and CPUs.
-    pub(super) fn note_facts(&mut self, node: NodeId, facts: HostFacts) {
-        if let Some(record) = self.nodes.get_mut(&node) {
-            record.facts = Some(facts);
+    /// A migration from this host has made progress. If the host is shutting down, its deadlines count from now.
+    pub(super) fn extend_shutdown(&mut self, context: &Context, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.shuts_down())
+            && context.time.since(record.leaves_since()) >= SMALLEST_EXTENSION
+        {
+            let passed = context.time.since(record.shutdown_began.unwrap_or(record.since));
+            record.shutdown_extension = passed.min(context.longest_shutdown_extension()).max(record.shutdown_extension);
         }
+    }
+
+    /// Records a host's size and hardware. An agent that has just started does not know the CPU and the link yet, so
+    /// the former ones are kept until it does.
+    pub(super) fn note_facts(&mut self, node: NodeId, facts: &HostFacts) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            let HostFacts { cpu, link, .. } = record.facts.take().unwrap_or_default();
+            record.facts = Some(HostFacts { cpu: facts.cpu.clone().or(cpu), link: facts.link.or(link), ..*facts });
+        }
+    }
+
+    /// Whether the hosts have reported different CPUs.
+    pub(crate) fn cpus_differ(&self) -> bool {
+        let mut cpus = self.nodes.values().filter_map(NodeRecord::cpu);
+        cpus.next().is_some_and(|first| cpus.any(|other| !first.is_like(other)))
     }
 
     /// Records a host's longest scheduling and token delays of the day so far.

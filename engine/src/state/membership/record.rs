@@ -14,15 +14,17 @@ use crate::state::fencing::watchdog::Watchdog;
 use crate::state::guard::violation::InvariantViolation;
 use crate::state::hanging_storage::HangingStorage;
 use belay_proto::control::MemberState;
+use belay_proto::cpu::Cpu;
 use belay_proto::disk_claims::DomainClaims;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::{Departure, DomainsByUuid, FenceOutcome};
 use belay_proto::history::EventId;
-use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Size, Software, Timestamp};
+use belay_proto::{BootId, HostFacts, Incarnation, NodeMode, RequestId, ServiceName, Size, Software, Span, Timestamp};
 pub use hypervisor::HypervisorOutage;
 pub use readiness::{Readiness, ReadyFor};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What the state knows of one host.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -44,6 +46,9 @@ pub struct NodeRecord {
     /// because systemd's timeout keeps running even if the host is partitioned in between.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown_began: Option<Timestamp>,
+    /// By how much the deadlines of that shutdown are postponed, because migrations were making progress.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub shutdown_extension: Span,
     /// The boot id of the host when it was last in a view.
     pub boot: Option<BootId>,
     /// That boot is proven to be over, and the host has not been in a view since.
@@ -120,7 +125,7 @@ pub struct NodeRecord {
     /// Its mode, and the drain that a mode other than active begins.
     #[serde(flatten)]
     pub mode: HostMode,
-    /// The memory and CPUs that the host reported.
+    /// The size and the hardware that the host reported.
     #[serde(default)]
     pub facts: Option<HostFacts>,
     /// The IP addresses that it last reported. They are kept while it is down, because they identify its storage locks.
@@ -317,7 +322,12 @@ impl NodeRecord {
 
     /// The time from which `shutdown_timeout` counts, for a host that is shutting down.
     pub(crate) fn leaves_since(&self) -> Timestamp {
-        self.shutdown_began.unwrap_or(self.since)
+        self.shutdown_began.unwrap_or(self.since) + self.shutdown_extension
+    }
+
+    /// The CPU that it can offer to guests, if it has reported one.
+    pub(crate) fn cpu(&self) -> Option<&Arc<Cpu>> {
+        self.facts.as_ref()?.cpu.as_ref()
     }
 
     /// How it leaves, if it is about to.
@@ -384,6 +394,11 @@ impl NodeRecord {
     }
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(span: &Span) -> bool {
+    span.is_zero()
+}
+
 belay_proto::since! {
     struct NodeRecord {
         FIRST: node_state, since, announced, boot, ended, ended_at, was_seen, incarnation, watchdog, storage,
@@ -393,7 +408,7 @@ belay_proto::since! {
         SERVICES: evacuation, keeps_addresses;
         V0_3: health, shutdown_began, unmanaged, spared_until;
         V0_4: quorum_grace,
-            past_fencing, addresses, lacks_resource_agent;
+            past_fencing, addresses, lacks_resource_agent, shutdown_extension;
     }
     struct HostMode { FIRST: current, reason, event, drain; }
     struct PastFencing { V0_4: only_cut_off, switched_off_by, watchdog_failed, only_by_fallback; }

@@ -159,6 +159,7 @@ impl ManagedService<'_> {
     /// The guest has rebooted. That remounts its file systems, so an earlier disk error is cleared.
     pub(super) fn rebooted(&mut self, owner: NodeId) {
         self.observe(owner, EventName::Rebooted, "the guest rebooted itself", Cause::Before);
+        self.forget_cpu_of_boot();
         if self.record.passed_disk_error().is_some() && self.context.has(FeatureGate::GuestsAreWatched) {
             self.note_fault(owner, None);
         }

@@ -84,6 +84,10 @@ impl ManagedService<'_> {
         {
             self.record.epoch = self.record.epoch.next();
         }
+        let boots = matches!(next.phase, Phase::Starting { .. }) && !matches!(event, Event::GoesOn) && next.new_epoch;
+        if boots || matches!(next.phase, Phase::Stopped { .. } | Phase::Disabled) {
+            self.record.guest_cpu = None;
+        }
         match next.reason {
             Some((happened, text)) => self.enter(next.phase, happened, text, cause),
             None => self.record.phase = next.phase,

@@ -1,6 +1,7 @@
 //! Computes the keys under which the [index](super::index) lists a service. Most services are simply running or
 //! stopped, and have only a few.
 
+use super::guest_cpu::GuestCpu;
 use super::record::{Moves, ServiceRecord};
 use super::resources::ResourceGroupRecord;
 use super::stored_reasons::MoveWait;
@@ -14,6 +15,7 @@ use crate::state::guard::PlacedDemand;
 use belay_config::model::Policy;
 use belay_proto::disk_claims::DiskClaims;
 use belay_proto::guest::Hang;
+use belay_proto::migration::Unmigratable;
 use belay_proto::{FeatureGate, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span, Timestamp};
 
 /// A reason why a plan or a host may need to find a service that the current entry does not mention.
@@ -158,6 +160,8 @@ pub(super) struct HostView {
     paused: bool,
     hang: Option<Hang>,
     awaits_pass: bool,
+    has_cpu_model: bool,
+    unmigratable: Option<Unmigratable>,
     tree: Option<Box<ResourceGroupRecord>>,
 }
 
@@ -194,6 +198,8 @@ impl IndexKeys {
                 paused: record.guest_pause().is_some(),
                 hang: record.hang(),
                 awaits_pass: record.guest.awaits_pass,
+                has_cpu_model: record.guest_cpu.as_ref().is_some_and(GuestCpu::is_model),
+                unmigratable: record.unmigratable,
                 tree: Abilities::of(name).stops_in_part.then(|| Box::new(record.resource_group.clone())),
             }),
             ..Self::default()
@@ -224,7 +230,7 @@ impl IndexKeys {
     /// Whether the change to `after` frees capacity on any host.
     pub(super) fn frees_room(&self, after: &Self) -> bool {
         let (was, is) = (self.demand.size, after.demand.size);
-        let shrinks = is.memory_mib < was.memory_mib || is.vcpus < was.vcpus;
+        let shrinks = is.memory_mib < was.memory_mib || is.vcpus < was.vcpus || is.huge_pages_mib != was.huge_pages_mib;
         self.booked().any(|host| shrinks || after.booked().all(|other| other != host))
     }
 }

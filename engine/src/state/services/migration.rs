@@ -43,6 +43,7 @@ impl ManagedService<'_> {
         self.record.moves.given_up = false;
         self.record.moves.cancelled = false;
         self.note_move();
+        self.remember_cpu(from, to);
         match &mut self.record.moves.job {
             Some(wait) => wait.is_retried = true,
             None => self.membership.note_drain_progress(self.context, from),
@@ -174,6 +175,7 @@ impl ManagedService<'_> {
         if self.transition(&Event::Migrated { at_source, at_target: at_target && !asks_again }, Cause::Before) {
             if !at_source {
                 self.membership.note_drain_progress(self.context, from);
+                self.membership.extend_shutdown(self.context, from);
                 self.record.moves = Moves::default();
                 return self.answer_success();
             }

@@ -20,6 +20,7 @@ mod ending;
 mod extra_copies;
 mod foreign_jobs;
 pub mod guest;
+pub(crate) mod guest_cpu;
 pub(crate) mod guest_pause;
 mod host_down;
 mod index;

@@ -2,6 +2,7 @@
 
 use super::foreign_jobs::JobWait;
 use super::guest::GuestRecord;
+use super::guest_cpu::GuestCpu;
 use super::resources::ResourceGroupRecord;
 use super::stop_retry::StopRetry;
 use super::stored_reasons::{MoveWait, StartWait, StoredFault};
@@ -16,7 +17,7 @@ use belay_config::model::Policy;
 use belay_proto::disk_claims::{DiskClaim, DiskClaims};
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::history::EventId;
-use belay_proto::migration::Transfer;
+use belay_proto::migration::{Transfer, Unmigratable};
 use belay_proto::{DefinitionText, FeatureGate, Index, NodeId, OwnershipEpoch, RequestId, Size, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,6 +219,12 @@ pub struct ServiceRecord {
     /// Its definition has a host device that probably prevents live migration.
     #[serde(rename = "bound", default, skip_serializing_if = "std::ops::Not::not")]
     pub has_host_device: bool,
+    /// What prevents the migration of its domain, as its owner last reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmigratable: Option<Unmigratable>,
+    /// The CPU of its running guest, unless that is the CPU of its owner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guest_cpu: Option<GuestCpu>,
     /// Its owner resumes its guest instead of booting it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub resumes: bool,
@@ -408,6 +415,6 @@ belay_proto::since! {
         ELECTORATE: state_lost;
         SERVICES: resource_group;
         V0_3: uuid, stop_retry, guest, transfer, moved, has_host_device;
-        V0_4: ran_twice_on, stop_is_optional, claims, refused_claim;
+        V0_4: ran_twice_on, stop_is_optional, claims, refused_claim, unmigratable, guest_cpu;
     }
 }

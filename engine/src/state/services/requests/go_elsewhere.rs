@@ -114,11 +114,15 @@ impl ManagedService<'_> {
         }
     }
 
-    /// Refuses a target that lacks capacity or a required unit. If the target is not ready yet, the client is told to
+    /// Refuses a target that lacks capacity, a required unit or the guest's CPU. If the target is not ready yet, the client is told to
     /// try again.
     fn refuse_unfit(&self, to: NodeId) -> Result<(), Refusal> {
         match self.overview().obstacle_on(self.name, self.record, to, self.record.phase.owner()) {
             Some((Obstacle::NotReady | Obstacle::CutOff, reason)) => Err((Code::Again, reason)),
+            Some((Obstacle::Cpu, reason)) => Err((
+                Code::Depend,
+                format!("{reason}, which its guest may be using; relocate it, which restarts it there"),
+            )),
             Some((what, reason)) if what.is_caused_by_other_services() || what == Obstacle::Unit => {
                 Err((Code::Depend, reason))
             }
