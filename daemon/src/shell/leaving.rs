@@ -47,6 +47,8 @@ pub(super) struct Leaving {
     stage: Stage,
     /// When the current stage times out.
     pub(super) deadline: Instant,
+    /// The part of the deadline that is due to the progress of migrations.
+    extension: Duration,
     /// The inhibitor lock. logind delays the shutdown while it is open.
     inhibitor: Option<OwnedFd>,
     /// The daemon has received a termination signal, so systemd is waiting for it to exit.
@@ -148,6 +150,7 @@ impl Shell {
             how,
             stage: Stage::Waits,
             deadline: now + limit,
+            extension: Duration::ZERO,
             inhibitor: None,
             was_signalled: false,
             next_report: (now, REPORT_AFTER),
@@ -179,6 +182,11 @@ impl Shell {
             return;
         }
         let left = self.node.status(super::now());
+        let extension = Duration::from(self.node.state().shutdown_extension(left.node));
+        if extension > leaving.extension {
+            leaving.deadline += extension.saturating_sub(std::mem::replace(&mut leaving.extension, extension));
+            return;
+        }
         tracing::warn!(
             "timed out while leaving the cluster; the shutdown of the host or of belayd continues anyway; {}",
             own_detail(&left)

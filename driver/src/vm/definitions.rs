@@ -19,6 +19,7 @@
 
 mod changes;
 mod choices;
+mod mobility;
 
 use super::job::may_have_worked;
 use crate::Moment;
@@ -293,7 +294,7 @@ impl Definitions {
         (known != **before).then(|| known.into())
     }
 
-    /// Returns the first thing to do for a VM: report its disks, disk claims or choices, rename it, or compare its XML.
+    /// Returns the first thing to do for a VM: report what is new about its running domain, rename it, or compare its XML.
     fn examine(&mut self, assigned: &Assigned, stored: &AssignedDefinition, mut domain: DomainDefinition) -> Next {
         let name = &assigned.service;
         let started_with = self.started_from_file(name, stored, &domain).or_else(|| stored.started_with.clone());
@@ -306,6 +307,9 @@ impl Definitions {
             && *known != claims
         {
             return Next::Report(EntryPayload::DisksInUse { vm: name.clone(), claims });
+        }
+        if let Some(seen) = mobility::news(assigned, stored, &domain) {
+            return Next::Report(EntryPayload::Observation { service: name.clone(), epoch: assigned.epoch, seen });
         }
         if let Some(choices) = self.new_choices(assigned, stored, &domain) {
             return Next::Report(EntryPayload::Choices { vm: name.clone(), choices });

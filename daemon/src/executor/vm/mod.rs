@@ -82,9 +82,9 @@ impl VmExecutor {
     /// Asks libvirt for a domain's definition.
     pub fn read_domain(&self, name: String, answer: oneshot::Sender<Result<DomainDefinition, Fault>>) {
         self.ask(CallKind::Definition { name }, answer, |found| match found {
-            // The details about the disks are for the cluster, and the client does not need them.
+            // The details about the disks and the CPU are for the cluster, and the client does not need them.
             Answer::Definition(definition) => {
-                Some(DomainDefinition { disks: Default::default(), claims: None, ..definition })
+                Some(DomainDefinition { disks: Default::default(), claims: None, cpu: None, ..definition })
             }
             _ => None,
         });

@@ -26,6 +26,8 @@ const FIRST_PAUSE: Span = Span::millis(300);
 const LONGEST_PAUSE: Span = Span::seconds(2000);
 /// The pause doubles after so many rounds without progress.
 const ROUNDS: u64 = 2;
+/// A migration that has sent nothing for so long does not count as converging.
+const FLOWS_WITHIN: Duration = Duration::from_secs(10);
 /// A migration is cancelled after so long without progress.
 const NO_PROGRESS_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -41,6 +43,8 @@ pub(super) struct Convergence {
     smallest: u64,
     /// The total bytes that had been sent when the `smallest` round began.
     sent_before: u64,
+    /// The number of that round.
+    smallest_round: u64,
     /// The last round that made progress or got a longer pause.
     progress_round: u64,
     /// The last round in which QEMU increased the throttle.
@@ -70,6 +74,7 @@ impl Convergence {
             size: 0,
             smallest: u64::MAX,
             sent_before: 0,
+            smallest_round: 0,
             progress_round: 0,
             throttled_in: 0,
             progress_at: now,
@@ -98,6 +103,11 @@ impl Convergence {
         self.last.round >= self.progress_round.saturating_add(ROUNDS)
     }
 
+    /// Whether memory is flowing, and the rounds are still getting smaller.
+    pub(super) fn converges(&self, now: Moment) -> bool {
+        now < self.sent_at + FLOWS_WITHIN && self.last.round < self.smallest_round.saturating_add(ROUNDS)
+    }
+
     /// Takes a progress sample, and raises the pause if necessary.
     pub(super) fn note(&mut self, now: Moment, transfer: Transfer, shutdown_deadline: Option<ShutdownDeadline>) {
         let before = std::mem::replace(&mut self.last, transfer);
@@ -115,7 +125,7 @@ impl Convergence {
             // a tenth of that round). This ignores noise, but accepts the short rounds of a large guest.
             let effort = transfer.sent_bytes.saturating_sub(self.sent_before).min(self.smallest);
             if self.size < self.smallest - effort / 10 {
-                self.sent_before = transfer.sent_bytes;
+                (self.sent_before, self.smallest_round) = (transfer.sent_bytes, transfer.round);
                 (self.smallest, self.progress_round, self.progress_at) = (self.size, transfer.round, now);
             }
         }

@@ -32,6 +32,8 @@ const STEER_EVERY: Duration = Duration::from_secs(1);
 /// The interval between progress reports. Each one is a log entry that all hosts write to disk, so not every poll is
 /// reported.
 const REPORT_EVERY: Duration = Duration::from_millis(4500);
+/// The interval between reports that the migration converges.
+const EXTEND_EVERY: Duration = Duration::from_secs(15);
 /// The interval between attempts to cancel a migration.
 const CANCEL_EVERY: Duration = Duration::from_secs(5);
 
@@ -68,6 +70,8 @@ pub(super) struct MigrationCall {
     /// When the job steers or cancels it next.
     due: Moment,
     report_at: Moment,
+    /// When it may next report that it converges, which extends a shutdown of this host.
+    extend_at: Moment,
     /// The pending calls that steer and cancel the migration. There is at most one of each.
     steering: Option<CallId>,
     cancelling: Option<CallId>,
@@ -167,6 +171,7 @@ impl Migrate {
             limit: limit.map(|limit| (now + limit.into(), limit)),
             due: now + STEER_EVERY,
             report_at: now,
+            extend_at: now + EXTEND_EVERY,
             steering: None,
             cancelling: None,
             cancelled: None,
@@ -195,11 +200,20 @@ impl Migrate {
 
 impl MigrationCall {
     fn note(&mut self, state: &JobState, context: &mut JobContext<'_>, transfer: Transfer) {
-        let shutdown_deadline = context.shuts_down_since.zip(state.outgoing(context)).map(|(since, outgoing)| {
+        let shutdown = context.shuts_down_since.zip(state.outgoing(context));
+        let shutdown_deadline = shutdown.map(|(since, outgoing)| {
+            // While the migration converges, the cluster keeps postponing its deadline. The present one would make a
+            // large guest pause for a whole round, although it needs no such pause.
+            let longest = if self.convergence.converges(context.now) { outgoing.longest_extension } else { Span::ZERO };
             let time = Duration::from(outgoing.time_in_shutdown);
-            ShutdownDeadline { until: since + time, reserve: time / 4 }
+            ShutdownDeadline { until: since + time + outgoing.extension.max(longest).into(), reserve: time / 4 }
         });
+        let may_extend = shutdown.is_some_and(|(_, outgoing)| outgoing.extension < outgoing.longest_extension);
         self.convergence.note(context.now, transfer, shutdown_deadline);
+        if may_extend && self.extend_at <= context.now && self.convergence.converges(context.now) {
+            self.extend_at = context.now + EXTEND_EVERY;
+            state.report(context, Observation::Converges);
+        }
         if self.report_at <= context.now {
             self.report_at = context.now + REPORT_EVERY;
             state.report(context, Observation::Transfers(transfer));

@@ -3,7 +3,7 @@
 //! They are reported only when they become known or change, because repeating them with every list would load the ring.
 
 use belay_proto::entry::{DomainName, EntryPayload};
-use belay_proto::{HostFacts, Size};
+use belay_proto::{HostFacts, Protocol, Since, Size};
 use std::collections::BTreeMap;
 
 /// The known sizes, and the reported ones.
@@ -43,15 +43,22 @@ impl SizeReports {
         self.untold.clone_from(&self.sizes);
     }
 
+    /// Makes the next report include the hardware and the huge pages, which the former protocol could not carry.
+    pub(super) fn forget_hardware_reports(&mut self) {
+        self.told_host.take_if(|host| host.since() != Protocol::FIRST);
+        let with_huge_pages = self.sizes.iter().filter(|(_, size)| !size.huge_pages_mib.is_none());
+        self.untold.extend(with_huge_pages.map(|(name, size)| (name.clone(), *size)));
+    }
+
     /// The sizes that are new since the last report.
     pub(super) fn next_report(&mut self, kind: &str) -> Option<EntryPayload> {
-        let host = self.host?;
+        let host = self.host.as_ref()?;
         let domains = std::mem::take(&mut self.untold);
-        if self.told_host == Some(host) && domains.is_empty() {
+        if self.told_host.as_ref() == Some(host) && domains.is_empty() {
             return None;
         }
-        self.told_host = Some(host);
-        Some(EntryPayload::Facts { kind: kind.to_owned(), host, domains })
+        self.told_host = Some(host.clone());
+        Some(EntryPayload::Facts { kind: kind.to_owned(), host: host.clone(), domains })
     }
 }
 
@@ -59,10 +66,10 @@ impl SizeReports {
 mod tests {
     use super::*;
 
-    const HOST: HostFacts = HostFacts { memory_mib: 64_000, cpus: 16 };
+    const HOST: HostFacts = HostFacts::new(64_000, 16);
 
     fn size(memory_mib: u64) -> Size {
-        Size { memory_mib, vcpus: 2 }
+        Size::new(memory_mib, 2)
     }
 
     fn said(what: Option<EntryPayload>) -> Vec<(String, u64)> {
@@ -95,7 +102,7 @@ mod tests {
         assert_eq!(said(facts.next_report("vm")), pairs(&[("b", 20)]));
         facts.set_domain("a", size(11));
         assert_eq!(said(facts.next_report("vm")), pairs(&[("a", 11)]));
-        facts.set_host(HostFacts { memory_mib: 32_000, ..HOST });
+        facts.set_host(HostFacts::new(32_000, 16));
         assert_eq!(said(facts.next_report("vm")), pairs(&[]));
     }
 

@@ -477,12 +477,12 @@ fn sizes_of_the_host_and_its_domains_are_reported_once() {
     let mut host = Host::with_web1(&[("web1", 10)]);
     host.assignments.inventory_wanted = Some(1);
     host.assign();
-    let facts = HostFacts { memory_mib: 64_000, cpus: 16 };
+    let facts = HostFacts::new(64_000, 16);
     let listed = |host: &mut Host, memory_mib| {
         host.wait(Duration::from_secs(60));
         host.request_lists();
         for (uri, issued) in std::mem::take(&mut host.requested) {
-            let size = Some(Size { memory_mib, vcpus: 2 });
+            let size = Some(Size::new(memory_mib, 2));
             let domains = domains(&[("web1", 10), ("foreign", 11)]).into_iter();
             let domains = domains.map(|domain| Domain { size, ..domain }).collect();
             host.monitor.listed(host.now, &uri, issued, Ok(Listing { domains, complete: true }));
@@ -491,18 +491,18 @@ fn sizes_of_the_host_and_its_domains_are_reported_once() {
             .filter(|what| matches!(what, EntryPayload::Facts { .. }))
             .collect()
     };
-    host.event(AgentEvent::Host(facts));
+    host.event(AgentEvent::Host(facts.clone()));
     let reported: Vec<EntryPayload> = listed(&mut host, 2048);
     let of = |names: &[&str], memory_mib| {
-        let size = Size { memory_mib, vcpus: 2 };
+        let size = Size::new(memory_mib, 2);
         EntryPayload::Facts {
             kind: "vm".into(),
-            host: facts,
+            host: facts.clone(),
             domains: names.iter().map(|name| ((*name).to_owned(), size)).collect(),
         }
     };
     assert_eq!(reported, [of(&[], 0), of(&["web1"], 2048)], "the host's size at once, then the managed domain's");
-    host.event(AgentEvent::Host(facts));
+    host.event(AgentEvent::Host(facts.clone()));
     assert_eq!(listed(&mut host, 2048), Vec::<EntryPayload>::new());
     assert_eq!(listed(&mut host, 4096), [of(&["web1"], 4096)]);
     host.monitor

@@ -1,0 +1,21 @@
+//! Reports what limits the live migration of a VM that runs here, so that the cluster knows it before a drain.
+
+use super::runs_here;
+use belay_config::definition::unmigratable;
+use belay_engine::work::{Assigned, AssignedDefinition};
+use belay_proto::agent::DomainDefinition;
+use belay_proto::entry::Observation;
+
+/// The first thing about the running domain that the cluster does not know yet. Once it does, the VM's assignment
+/// changes, and the VM is examined again.
+pub(super) fn news(assigned: &Assigned, stored: &AssignedDefinition, domain: &DomainDefinition) -> Option<Observation> {
+    let (known, running) = (stored.mobility?, domain.running.as_ref()?);
+    if !runs_here(assigned) {
+        return None;
+    }
+    if let Some(model) = domain.cpu.as_ref().filter(|_| known.wants_cpu_model) {
+        return Some(Observation::CpuModel(model.clone()));
+    }
+    let why = unmigratable(running);
+    (why != known.unmigratable).then_some(Observation::Unmigratable(why))
+}
