@@ -13,10 +13,10 @@
 
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
+use crate::hardware::Hardware;
 use crate::log::log;
 use crate::native::{self, Notice, Subscription};
 use crate::output::Output;
-use crate::sizes;
 use crate::threads::{lock, spawn};
 use belay_agent_libvirt::emulator::embed_root;
 use belay_proto::agent::{AgentEvent, Fault, FaultKind};
@@ -93,6 +93,7 @@ pub(crate) struct ConnectionManager {
     changed: Condvar,
     domains: Arc<Domains>,
     output: Arc<Output>,
+    pub(crate) hardware: Arc<Hardware>,
 }
 
 #[derive(Default)]
@@ -107,7 +108,8 @@ impl ConnectionManager {
     /// Starts to connect, and starts the thread that receives libvirt's notices.
     pub(crate) fn start(uri: &str, domains: Arc<Domains>, output: Arc<Output>) -> Arc<Self> {
         let uri = uri.to_owned();
-        let this = Arc::new(Self { uri, state: Mutex::default(), changed: Condvar::new(), domains, output });
+        let hardware = Hardware::new(Arc::clone(&output), domains.sees_processes());
+        let this = Arc::new(Self { uri, state: Mutex::default(), changed: Condvar::new(), domains, output, hardware });
         let (notices, received) = mpsc::channel();
         let listener = Arc::clone(&this);
         spawn("notices", move || listener.listen(&received));
@@ -266,13 +268,10 @@ impl ConnectionManager {
                 return false;
             }
         };
-        match sizes::host(connection.connect()) {
-            Ok(facts) => self.output.event(AgentEvent::Host(facts)),
-            Err(error) => log!("warning: cannot read the size of this host from libvirt: {}", error.message()),
-        }
+        let connection = Arc::new(connection);
+        self.hardware.report_all(&connection);
         let defined = connection.connect().list_all_domains(virt_sys::VIR_CONNECT_LIST_DOMAINS_PERSISTENT);
         let defined: Vec<String> = defined.unwrap_or_default().iter().filter_map(|domain| domain.name().ok()).collect();
-        let connection = Arc::new(connection);
         let mut state = lock(&self.state);
         state.connection = Some(Arc::clone(&connection));
         state.silent = false;

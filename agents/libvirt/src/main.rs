@@ -27,6 +27,7 @@ mod domains;
 mod emulators;
 mod essential_files;
 mod file_watch;
+mod hardware;
 mod image_locks;
 mod interrupted_starts;
 mod left_images;
@@ -144,6 +145,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
         link,
         lister,
         vitals: Default::default(),
+        guest_models: Default::default(),
         bandwidths: Default::default(),
         cannot_migrate,
         is_system,

@@ -71,7 +71,7 @@ impl Output {
         let mut queue = lock(&self.queue);
         match &event {
             AgentEvent::Connected => queue.connected = true,
-            AgentEvent::Host(facts) => queue.host = Some(*facts),
+            AgentEvent::Host(facts) => queue.host = Some(facts.clone()),
             AgentEvent::Disconnected { .. } => queue.connected = false,
             AgentEvent::StorageHangs { .. } => queue.storage = Some(event.clone()),
             _ => {}
@@ -155,7 +155,7 @@ impl Queue {
         });
         let reason = "the agent dropped events because the daemon did not read them".to_owned();
         self.lines.push_back(AgentLine::Event(AgentEvent::Disconnected { reason }));
-        if let Some(facts) = self.host {
+        if let Some(facts) = self.host.clone() {
             self.lines.push_back(AgentLine::Event(AgentEvent::Host(facts)));
         }
         self.lines.extend(self.storage.clone().map(AgentLine::Event));
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn a_daemon_that_does_not_read_must_list_all_domains_again() {
         let output = Output::default();
-        let host = HostFacts { memory_mib: 4096, cpus: 4 };
-        output.event(AgentEvent::Host(host));
+        let host = HostFacts::new(4096, 4);
+        output.event(AgentEvent::Host(host.clone()));
         output.event(AgentEvent::Connected);
         output.answer(7, Ok(Answer::Migrated));
         for n in 0..=EVENTS_MAX {

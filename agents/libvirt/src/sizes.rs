@@ -1,16 +1,19 @@
-//! The memory and CPU counts of the host and its domains, which the cluster needs for placement.
+//! The memory and CPU counts of the domains, which the cluster needs for placement.
 //!
 //! Reading them takes separate libvirt calls for each domain. So they are cached, refreshed after each start of a
 //! domain and every `FRESH_FOR`, and each list spends only a limited time on them.
 
+use crate::hardware::huge_pages;
 use crate::native::Row;
 use crate::threads::lock;
-use belay_proto::{HostFacts, Size};
+use belay_config::definition::VmDefinition;
+use belay_proto::Size;
+use belay_proto::agent::DomainState;
+use belay_proto::huge_pages::PageSize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use virt::connect::Connect;
-use virt::error::Error;
 
 /// The time that one list may spend on reading sizes. Later lists read the rest.
 const PER_LIST: Duration = Duration::from_millis(200);
@@ -35,16 +38,23 @@ impl Sizes {
     /// Adds the known sizes to the rows of a list.
     pub(crate) fn fill(&self, connect: &Connect, rows: &mut [Row]) {
         let begun = Instant::now();
-        self.fill_by(rows, begun, |uuid| if begun.elapsed() < PER_LIST { ask(connect, uuid) } else { None });
+        // Only the XML says whether a domain has huge pages, so that call is saved on a host without any.
+        let pools =
+            huge_pages::pools().filter(|pools| PageSize::ALL.iter().any(|size| pools.of(*size).limit_mib() > 0));
+        self.fill_by(
+            rows,
+            begun,
+            |row| if begun.elapsed() < PER_LIST { ask(connect, row, pools.is_some()) } else { None },
+        );
     }
 
-    fn fill_by(&self, rows: &mut [Row], now: Instant, mut ask: impl FnMut(&str) -> Option<Size>) {
+    fn fill_by(&self, rows: &mut [Row], now: Instant, mut ask: impl FnMut(&Row) -> Option<Size>) {
         let mut known = lock(&self.known);
         for row in rows.iter_mut() {
             let before = known.get(&row.uuid).filter(|before| before.domain_id == row.domain_id);
             let fresh = before.filter(|before| now.saturating_duration_since(before.asked) < FRESH_FOR);
             if fresh.is_none()
-                && let Some(size) = ask(&row.uuid)
+                && let Some(size) = ask(row)
             {
                 known.insert(row.uuid.clone(), Known { domain_id: row.domain_id, size, asked: now });
             }
@@ -55,23 +65,23 @@ impl Sizes {
     }
 }
 
-fn ask(connect: &Connect, uuid: &str) -> Option<Size> {
+fn ask(connect: &Connect, row: &Row, may_have_huge_pages: bool) -> Option<Size> {
     // The domain may have stopped meanwhile. Ignore errors, because a list is valid without sizes.
-    let domain = connect.lookup_domain_by_uuid_string(uuid).ok()?;
+    let domain = connect.lookup_domain_by_uuid_string(&row.uuid).ok()?;
     let info = domain.info().ok()?;
     let most = domain.max_vcpus().ok().and_then(|most| u32::try_from(most).ok());
-    Some(Size { memory_mib: info.max_mem.div_ceil(1024), vcpus: most.unwrap_or(info.nr_virt_cpu) })
-}
-
-pub(crate) fn host(connect: &Connect) -> Result<HostFacts, Error> {
-    let info = connect.node_info()?;
-    Ok(HostFacts { memory_mib: info.memory / 1024, cpus: info.cpus })
+    let mut size = Size::new(info.max_mem.div_ceil(1024), most.unwrap_or(info.nr_virt_cpu));
+    if may_have_huge_pages {
+        // During an incoming migration, some versions of libvirt block this query until it has finished.
+        let xml = if row.state == DomainState::Incoming { None } else { domain.xml_desc(0).ok() }?;
+        size.huge_pages_mib = VmDefinition::read(&xml).ok()?.size?.huge_pages_mib;
+    }
+    Some(size)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use belay_proto::agent::DomainState;
 
     fn row(uuid: &str, life: u32) -> Row {
         Row {
@@ -85,7 +95,7 @@ mod tests {
     }
 
     fn size(memory_mib: u64) -> Size {
-        Size { memory_mib, vcpus: 1 }
+        Size::new(memory_mib, 1)
     }
 
     #[test]

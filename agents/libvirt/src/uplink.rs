@@ -1,6 +1,7 @@
 //! Finds the physical network ports that lead to another host, and derives the bandwidth limit and the number of
 //! parallel connections for migrations.
 
+use belay_proto::migration::{MigrationLink, PERCENT_BESIDE_COROSYNC};
 use belay_system::address::addresses_in_time;
 use nix::ifaddrs::getifaddrs;
 use std::collections::BTreeMap;
@@ -9,8 +10,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 
 const DEVICES: &str = "/sys/class/net";
-/// The share of the bandwidth that migrations may use on a port that also carries corosync's only link.
-const PERCENT_BESIDE_COROSYNC: u64 = 70;
 
 /// The physical ports below an interface (a bridge, a VLAN, a bond or a port itself), each with its speed in Mbit/s.
 /// Ports of unknown speed are left out.
@@ -53,8 +52,13 @@ impl Uplink {
 
     /// The limit for all migrations in MiB/s, if corosync uses one of the ports.
     pub(crate) fn limit_beside(&self, corosync: &Self) -> Option<u64> {
-        let bytes = self.mbit()?.saturating_mul(1_000_000 / 8 / 100 * PERCENT_BESIDE_COROSYNC);
-        self.0.keys().any(|port| corosync.0.contains_key(port)).then_some(bytes >> 20)
+        self.beside(corosync).filter(|link| link.carries_corosync).map(|link| link.share_mib(PERCENT_BESIDE_COROSYNC))
+    }
+
+    /// The speed of these ports, and whether corosync uses one of them.
+    pub(crate) fn beside(&self, corosync: &Self) -> Option<MigrationLink> {
+        let carries_corosync = self.0.keys().any(|port| corosync.0.contains_key(port));
+        Some(MigrationLink { mbit: self.mbit()?, carries_corosync })
     }
 }
 

@@ -3,6 +3,7 @@
 use super::faults::{failed, is, unless_missing};
 use crate::dispatcher::OpenCall;
 use crate::domains::Domains;
+use crate::hardware::cpu::GuestModels;
 use crate::image_locks::ImageLocks;
 use crate::left_images::writer::NoteWriter;
 use crate::link::{CallConnection, Connection, ConnectionManager};
@@ -24,6 +25,7 @@ pub(crate) struct Context {
     pub(crate) link: Arc<ConnectionManager>,
     pub(crate) lister: DomainLister,
     pub(crate) vitals: VitalsReader,
+    pub(crate) guest_models: GuestModels,
     /// The bandwidth limits of the migrations in progress, by domain.
     pub(crate) bandwidths: Mutex<BTreeMap<String, Bandwidth>>,
     /// The reason if this hypervisor cannot migrate domains.

@@ -45,6 +45,7 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
     if let Some(live) = live {
         definition.disks = disks::facts(&context.paths, &live);
         definition.claims = claims::of_running(&session, &live);
+        definition.cpu = session.ask("reading the CPU model", |connect| Ok(context.guest_models.of(connect, &live)))?;
     }
     Ok(Answer::Definition(definition))
 }
@@ -74,6 +75,7 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
         autostart: persistent && domain.autostart().unwrap_or(false),
         disks: BTreeMap::new(),
         claims: None,
+        cpu: None,
     })
 }
 

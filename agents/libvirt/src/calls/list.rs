@@ -12,6 +12,7 @@ use std::time::Duration;
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) fn list(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
+    context.link.hardware.read_huge_pages();
     let no_answer = |fault: &Fault| matches!(fault.kind, FaultKind::Unreachable | FaultKind::Deadline);
     match from_libvirt(context, open_call) {
         Err(fault) if context.domains.sees_processes() && no_answer(&fault) => {

@@ -259,7 +259,7 @@ pub(super) fn address_in(uri: &str) -> Option<&str> {
     Some(host_in(uri)).filter(|host| host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok())
 }
 
-fn host_in(uri: &str) -> &str {
+pub(super) fn host_in(uri: &str) -> &str {
     let place = uri.split_once("://").map_or("", |(_, rest)| rest.split('/').next().unwrap_or_default());
     let host = place.rsplit('@').next().unwrap_or_default();
     let host = if host.starts_with('[') { host.split_inclusive(']').next() } else { host.split(':').next() };

@@ -11,12 +11,14 @@
 
 pub(crate) mod ceph;
 mod checkpoints;
+mod cpu;
 mod events;
 mod health;
 mod migration;
 mod states;
 
 pub(crate) use checkpoints::{checkpoints, forget_checkpoint, redefine_checkpoint};
+pub(crate) use cpu::expanded_cpu;
 pub(crate) use events::{Change, Notice, Stopped, Subscription, flush};
 pub(crate) use health::{last_heartbeat, monitor_in_use};
 pub(crate) use migration::{Completion, transfer};

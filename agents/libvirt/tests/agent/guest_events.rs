@@ -52,7 +52,7 @@ fn a_reboot_of_a_guest_is_no_end() {
     let hypervisor = Embedded::new();
     let mut agent = hypervisor.agent();
     let pid = agent.start_domain("web1", &hypervisor.definition("web1", Guest::Reboots));
-    assert_eq!(agent.complete_list()[0].size, Some(belay_proto::Size { memory_mib: 32, vcpus: 1 }));
+    assert_eq!(agent.complete_list()[0].size, Some(belay_proto::Size::new(32, 1)));
     for _ in 0..2 {
         agent.expect("reboot", |event| matches!(event, AgentEvent::Rebooted { name } if name == "web1").then_some(()));
     }

@@ -73,8 +73,8 @@ fn the_agent_reports_the_sizes_of_the_host_and_its_domains() {
         _ => None,
     });
     // libvirt's test driver has 3 GiB and 16 CPUs, and a domain of 8 GiB and 2 CPUs.
-    assert_eq!(host, Some(HostFacts { memory_mib: 3072, cpus: 16 }));
-    assert_eq!(agent.list()[0].size, Some(Size { memory_mib: 8192, vcpus: 2 }));
+    assert_eq!(host, Some(HostFacts::new(3072, 16)));
+    assert_eq!(agent.list()[0].size, Some(Size::new(8192, 2)));
     let xml = xml("web1").replace("<memory>", "<vcpu current='1'>3</vcpu><memory>");
     agent
         .call(CallKind::Start { name: "web1".into(), xml: xml.into(), local_state: LocalState::default() })

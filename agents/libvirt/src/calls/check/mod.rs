@@ -18,6 +18,7 @@ mod validation;
 use super::context::Context;
 use super::{claims, disks};
 use crate::dispatcher::OpenCall;
+use crate::hardware::huge_pages;
 use crate::lookup;
 use crate::network_disks::probe::Probe;
 use belay_config::definition::{DiskImages, Drive, Image, Location, Needs, VmDefinition};
@@ -49,6 +50,9 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
             found.extend(network_disks::findings(context, &probes));
         }
         found.extend(cpus::findings(&needs.pinned_to));
+        if let Some(size) = definition.size.filter(|size| !size.huge_pages_mib.is_none()) {
+            found.extend(huge_pages::pools().iter().flat_map(|pools| huge_pages::findings(pools, size.huge_pages_mib)));
+        }
     }
     found.sort();
     found.dedup();
