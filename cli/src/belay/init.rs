@@ -85,6 +85,9 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
     Ok(!silent)
 }
 
+/// The share of each host's memory that a new cluster keeps for the host itself and for QEMU's overhead.
+const RESERVE_PERCENT: u32 = 5;
+
 /// The first part of the host's domain, or `cluster`.
 fn default_name() -> String {
     let name = host::name().unwrap_or_default();
@@ -96,7 +99,7 @@ fn first_configuration(name: &str, host: &HostFacts) -> Result<String, Failure> 
     let empty = format!(
         "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
          <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
-         <rm migration_uri=\"{TLS_URI}\">\n  </rm>\n</cluster>\n"
+         <rm migration_uri=\"{TLS_URI}\">\n    <placement reserve_percent=\"{RESERVE_PERCENT}\"/>\n  </rm>\n</cluster>\n"
     );
     edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
 }

@@ -28,6 +28,7 @@ A service cannot be live-migrated, so it stops and starts on another host. It
 moves back only if its failover domain prefers this host.
 
 Examples:
+  belay maintenance node2 --dry-run
   belay maintenance node2 --reason 'new memory'
   belay maintenance node2 --wait 30m && ssh node2 reboot
   belay maintenance node2 --off --wait 30m

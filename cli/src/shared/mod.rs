@@ -8,6 +8,7 @@ pub(crate) mod config;
 pub mod console;
 pub(crate) mod daemon;
 pub(crate) mod doctor;
+pub(crate) mod drain_plan;
 pub(crate) mod fence;
 pub(crate) mod forecast;
 pub(crate) mod lone_host;

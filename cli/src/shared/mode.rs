@@ -8,7 +8,7 @@ use super::console::{Console, Failure};
 use super::daemon::{connect_and_warn, named_member, refused};
 use super::request::{ASK_EVERY, TIMEOUT_STATUS, report, wait_until};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
-use super::{compat, lone_host, warning};
+use super::{compat, drain_plan, lone_host, warning};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
 use belay_proto::serving::Serving;
@@ -40,6 +40,9 @@ pub(crate) struct Host {
     /// Succeed even if the other hosts need this one for quorum, or unmanaged VMs are running on it
     #[arg(long, conflicts_with = "off")]
     pub(crate) force: bool,
+    /// Only show where each VM would go, which would stay, and about how long the migrations would take
+    #[arg(long, conflicts_with = "off")]
+    pub(crate) dry_run: bool,
 }
 
 pub(crate) fn run(socket: &Path, command_mode: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
@@ -60,6 +63,9 @@ fn change(
     let (client, status) = connect_and_warn(socket, console)?;
     let member = named_member(&status, &host.node)?;
     let mode = if host.off { NodeMode::Active } else { command_mode };
+    if host.dry_run {
+        return drain_plan::print(socket, (member, mode), host.force, console);
+    }
     let request = request(command_mode, host, member)?;
     let mut timeouts = Timeouts::from_environment();
     timeouts.wait = host.wait.map(Into::into);
@@ -212,7 +218,7 @@ pub(crate) fn set(
     change(
         socket,
         mode,
-        &Host { node, off, reason, wait: (!off).then_some(wait), no_wait: false, force },
+        &Host { node, off, reason, wait: (!off).then_some(wait), no_wait: false, force, dry_run: false },
         false,
         console,
     )

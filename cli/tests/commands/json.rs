@@ -66,6 +66,7 @@ fn each_value_has_the_documented_fields() {
         ("freeze guest1", "StateVerdict"),
         ("lock", "StateVerdict"),
         ("disarm --for 5m --reason test", "Verdict"),
+        ("maintenance node2 --dry-run", "DrainPlan"),
         ("maintenance node2", "StateVerdict"),
         ("fence node2 --yes --no-wait", "Verdict"),
         ("config show", "Text"),

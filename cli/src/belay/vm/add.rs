@@ -2,7 +2,7 @@
 
 use super::definition::Vm;
 use super::other_host::{Domain, host_of_unmanaged};
-use super::validation;
+use super::{baseline, validation};
 use crate::shared::client::status_at;
 use crate::shared::config::change::{self, ActiveConfig, Approval, Change, Definitions, Origin, Outcome};
 use crate::shared::config::edits::Setting;
@@ -43,6 +43,7 @@ pub(super) fn run(
     }
     let edit = |vm: &ServiceName| Edit::AddVm(vm.name().to_owned(), settings.to_vec());
     let (mut new, mut definitions, mut notes) = (Vec::new(), Definitions::new(), String::new());
+    let mut texts = Vec::new();
     for vm in vms {
         if how.if_needed
             && let Some(file) = file
@@ -54,10 +55,12 @@ pub(super) fn run(
         }
         if !on_shared_storage {
             let (definition, note) = obtain_definition(socket, &vm, file, has("define"), console)?;
+            texts.push((vm.clone(), definition.text.to_string()));
             definitions.insert(vm.clone(), definition);
             notes += &note;
         } else if let Some(text) = text_in_file(vm.name(), settings) {
             validation::check_disks(socket, vm.name(), &text)?;
+            texts.push((vm.clone(), text));
         }
         new.push(vm);
     }
@@ -70,6 +73,7 @@ pub(super) fn run(
     if outcome == Outcome::Applied {
         console.print(&notes)?;
         service_check::tell_after_add(socket, &new, console);
+        baseline::warn(socket, &texts, console);
     }
     Ok(outcome)
 }

@@ -152,7 +152,7 @@ impl Vm<'_> {
         self.define(first.text.clone(), present.version, console)
     }
 
-    fn define(&self, text: DefinitionText, replaces: u64, console: &mut Console) -> Result<u8, Failure> {
+    pub(super) fn define(&self, text: DefinitionText, replaces: u64, console: &mut Console) -> Result<u8, Failure> {
         change::changes_to(replaces.saturating_add(1), &[], console);
         run_for_cluster(self.socket, ClusterRequest::Define { vm: self.vm.clone(), text, replaces }.into(), console)
     }

@@ -1,6 +1,7 @@
 //! `belay vm`: the VMs in the configuration, and their definitions.
 
 mod add;
+mod baseline;
 mod definition;
 mod disk;
 mod list;
@@ -67,6 +68,8 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         VmCommand::Adopt { name, from, yes } => defined(&name)?.adopt(from.as_deref(), yes, console),
         VmCommand::Revert { name } => defined(&name)?.revert(console),
         VmCommand::Edit { name } => defined(&name)?.edit(console),
+        VmCommand::Baseline { name: Some(name) } => baseline::apply(&defined(&name)?, console),
+        VmCommand::Baseline { name: None } => baseline::print(socket, console),
         VmCommand::UseDisk { name, disk, file, format } => {
             disk::use_disk(socket, vm(&name, socket)?, (disk, &file, format), console)
         }

@@ -175,6 +175,19 @@ Example:
         /// The VM
         name: String,
     },
+    /// Give a VM the best CPU model that all hosts have, so that it can migrate between them
+    #[command(after_help = "\
+libvirt computes the model from the CPUs of the hosts on which the VM may run,
+except those in standby. The change takes effect the next time the VM starts.
+Without a VM, the command only prints the <cpu> element.
+
+Examples:
+  belay vm baseline web2 && belay restart web2
+  belay vm baseline")]
+    Baseline {
+        /// The VM
+        name: Option<String>,
+    },
     /// Load the definition of a VM from a file
     #[command(after_help = "\
 The new definition takes effect the next time the VM starts. If the VM has the

@@ -19,6 +19,24 @@ use std::time::Duration;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
+const LOCAL_URI: &str = "qemu:///system";
+
+/// Runs `virsh` for this host's libvirt, with this text on its standard input.
+pub(super) fn virsh_here(words: &[&str], input: String) -> Result<String, Failure> {
+    virsh("this host", LOCAL_URI, words, |program| program.input(input))
+}
+
+fn virsh(host: &str, uri: &str, words: &[&str], prepare: impl FnOnce(Program) -> Program) -> Result<String, Failure> {
+    let program = Program::new("virsh", ANSWERS_WITHIN).args(["--quiet", "--connect", uri]).args(words);
+    let ended = prepare(program).run().map_err(Failure::of)?;
+    let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
+    if ended.status.success() {
+        Ok(ended.stdout)
+    } else {
+        Err(Failure::of(format!("libvirt on {host} ({uri}): {said}")))
+    }
+}
+
 /// A domain, and the libvirt that runs it.
 pub(super) struct Domain {
     name: String,
@@ -43,9 +61,7 @@ impl Domain {
         let (config, name) = (valid("cluster.conf", &text_in_force(socket)?)?, member_name(status, host));
         let address = config.nodes.get(&host).map_or(name.as_str(), corosync::address).to_owned();
         let uri = match config.services.get(vm).and_then(|service| service.kind.vm()) {
-            own if host == status.node => {
-                own.and_then(|it| it.hypervisor_uri.clone()).unwrap_or("qemu:///system".to_owned())
-            }
+            own if host == status.node => own.and_then(|it| it.hypervisor_uri.clone()).unwrap_or(LOCAL_URI.to_owned()),
             Some(own) => {
                 libvirt_uri(own.migration_uri.as_deref(), own.migration_mapping.get(&name).unwrap_or(&address))
             }
@@ -60,15 +76,7 @@ impl Domain {
     }
 
     fn virsh(&self, words: &[&str]) -> Result<String, Failure> {
-        let program = Program::new("virsh", ANSWERS_WITHIN).args(["--quiet", "--connect", &self.uri]).args(words);
-        let ended = program.in_foreground().run().map_err(Failure::of)?;
-        let said =
-            ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
-        if ended.status.success() {
-            Ok(ended.stdout)
-        } else {
-            Err(Failure::of(format!("libvirt on {} ({}): {said}", self.host, self.uri)))
-        }
+        virsh(&self.host, &self.uri, words, Program::in_foreground)
     }
 
     /// The UUID of the running domain. Commands use it because virsh would take a name such as `101` for the id of

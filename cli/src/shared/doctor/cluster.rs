@@ -2,7 +2,7 @@
 //! cluster: fencing, spare capacity and alarms.
 
 use super::problem::{DoctorReport, Problem, fine, subject, subject_of_services};
-use super::this_host;
+use super::{migrations, this_host};
 use crate::shared::checks::{self, command, names, several};
 use crate::shared::config::quorum;
 use crate::shared::console::Failure;
@@ -46,7 +46,10 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     }
     problems.extend(of_members(&status, &state));
     problems.extend(without_a_host(&state, &results.unprotected));
-    let found = by_subject(results.findings.iter().map(|report| of_report(report, &status)).collect());
+    let of_hosts = results.findings.iter().map(|report| of_report(report, &status));
+    let found = by_subject(
+        of_hosts.chain(migrations::of_cpus(&state, results)).chain(migrations::of_reboots(&state)).collect(),
+    );
     problems.extend(alarms(&status));
     let without_libvirt = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HypervisorSilent));
     let unchecked: Vec<String> = without_libvirt.flat_map(|alarm| alarm.hosts).collect();

@@ -4,6 +4,7 @@
 //! cluster as a whole. If the daemon does not answer, it examines only this host.
 
 mod cluster;
+mod migrations;
 mod packets;
 pub(crate) mod problem;
 mod this_host;
