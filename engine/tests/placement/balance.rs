@@ -62,7 +62,7 @@ fn small_vms_do_not_fill_the_gap_that_a_large_one_needs() {
 fn an_unmanaged_vm_takes_room_and_keeps_its_host_from_being_empty_until_it_is_protected() {
     let mut cluster = returned(3, &[600, 600], "", "");
     assert_eq!(cluster.what_if.state().best_target(&vm("v0")), Ok(NodeId(3)));
-    let (mut state, size) = (cluster.what_if.state().clone(), Some(Size { memory_mib: 500, vcpus: 1 }));
+    let (mut state, size) = (cluster.what_if.state().clone(), Some(Size::new(500, 1)));
     let domains = BTreeMap::from([("u".to_owned(), UnmanagedVm { name: "test".to_owned(), size })]).into();
     state.apply(&Entry::new(NodeId(3), state.time(), EntryPayload::Unprotected { domains }));
     assert!(state.best_target(&vm("v0")).unwrap_err().1.ends_with("node3 has 500 of 600 MiB free"));

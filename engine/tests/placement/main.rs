@@ -4,9 +4,11 @@
 mod affinity;
 mod balance;
 mod cluster;
+mod cpus;
 mod depend;
 mod domains;
 mod long_queues;
+mod pools;
 mod properties;
 mod room;
 mod storm;

@@ -4,6 +4,7 @@ use crate::cluster::{conf, vm};
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_engine::work::{Assignments, WorkKind};
+use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, EntryPayload, FenceOutcome, Member, Request, View, WorkOutcome};
 use belay_proto::history::{EventKind, HistoryEvent};
 use belay_proto::ring::{RingId, RoundId};
@@ -19,6 +20,8 @@ pub(crate) struct Storm {
     pub(crate) checks_every: u64,
     /// The memory of each host, as it reports it.
     pub(crate) memory_mib: fn(NodeId) -> u64,
+    /// Adds the rest of what each host reports about its hardware.
+    pub(crate) hardware: fn(NodeId, &mut HostFacts),
     pub(crate) hosts: BTreeMap<NodeId, Host>,
     protocol: Protocol,
     boots: u64,
@@ -42,8 +45,18 @@ impl Storm {
     pub(crate) fn new(seed: u64, hosts: u32, protocol: Protocol, rm: impl FnOnce(&mut Self) -> String) -> Self {
         let hosts: BTreeMap<_, _> = (1..=hosts).map(|id| (NodeId(id), Host::default())).collect();
         let (state, events, memory_mib) = (State::new(), Vec::new(), |_| 1 << 20);
-        let mut storm =
-            Self { state, events, failures: 0, checks_every: 0, memory_mib, hosts, protocol, boots: 0, random: seed };
+        let mut storm = Self {
+            state,
+            events,
+            failures: 0,
+            checks_every: 0,
+            memory_mib,
+            hardware: |_, _| {},
+            hosts,
+            protocol,
+            boots: 0,
+            random: seed,
+        };
         let text = conf(storm.hosts.len().try_into().unwrap(), "", &rm(&mut storm));
         storm.view();
         storm.apply(NodeId(1), EntryPayload::Config { text });
@@ -157,7 +170,7 @@ impl Storm {
             WorkKind::Start(of) => {
                 host.runs.insert(of.name.clone());
                 if of.service.policy.memory_mib.is_none() {
-                    self.report_sizes(id, Some(&of.name));
+                    self.report_sizes(id, Some((&of.name, Size::new(100, 1))));
                 }
                 (of, WorkOutcome::Started)
             }
@@ -188,10 +201,28 @@ impl Storm {
         true
     }
 
-    fn report_sizes(&mut self, id: NodeId, vm: Option<&ServiceName>) {
-        let host = HostFacts { memory_mib: (self.memory_mib)(id), cpus: 10_000 };
-        let domains = vm.map(|vm| (vm.name().to_owned(), Size { memory_mib: 100, vcpus: 1 })).into_iter().collect();
-        self.apply(id, EntryPayload::Facts { kind: "vm".into(), host, domains });
+    /// A host reports its own size and hardware, and the size of a VM.
+    pub(crate) fn report_sizes(&mut self, id: NodeId, vm: Option<(&ServiceName, Size)>) {
+        let mut host = HostFacts::new((self.memory_mib)(id), 10_000);
+        (self.hardware)(id, &mut host);
+        let domains = vm.map(|(vm, size)| (vm.name().to_owned(), size)).into_iter().collect();
+        self.apply(
+            id,
+            EntryPayload::Facts { kind: "vm".into(), host, domains }.for_members_with(self.state.protocol()),
+        );
+    }
+
+    /// Sends a request, goes on until nothing is left to do, and returns the answer.
+    pub(crate) fn answer(&mut self, request: impl Into<Request>) -> Verdict {
+        let id = format!("r{}", self.state.index()).parse().unwrap();
+        self.ask(request.into());
+        self.finish();
+        self.state.answer_to(&id).expect("an answer").0.clone()
+    }
+
+    /// The number of the host that runs a VM.
+    pub(crate) fn on(&self, name: &str) -> Option<u32> {
+        self.hosts.iter().find(|(_, host)| host.runs.contains(&vm(name))).map(|(id, _)| id.0)
     }
 
     /// The number of VMs that the state has as running on each host. Panics if the hosts run others.

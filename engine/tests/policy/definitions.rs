@@ -59,7 +59,7 @@ fn told(state: &State, node: NodeId) -> AssignedDefinition {
 #[test]
 fn a_vm_starts_and_fails_over_with_the_definition_in_force() {
     let mut cluster = cluster();
-    assert_eq!(cluster.record().size, Some(Size { memory_mib: 1, vcpus: 1 }), "placement knows its size at once");
+    assert_eq!(cluster.record().size, Some(Size::new(1, 1)), "placement knows its size at once");
     cluster.ask(ServiceRequest::Enable { service: a(), target: Some(ONE), by_domain: false });
     assert_eq!(starts_with(&cluster.state, ONE), Some(xml(1)));
     // A version that comes during the start counts from the next one, here after the loss of the host.

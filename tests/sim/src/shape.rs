@@ -102,6 +102,10 @@ pub struct ClusterSpec {
     pub fabric_fencing: bool,
     /// The hosts whose BMC loses power together with them. A fence device is a BMC if its name begins with `bmc`.
     pub onboard_bmcs: Vec<u32>,
+    /// The hosts whose CPU lacks a feature of the others.
+    pub old_cpus: Vec<u32>,
+    /// The VMs with a named CPU model, which those hosts can provide too.
+    pub cpu_models: Vec<String>,
     /// The `ipport` of each BMC whose address has been changed, by host.
     pub bmc_ports: BTreeMap<u32, u64>,
     /// The hosts with a watchdog.
@@ -141,6 +145,8 @@ impl ClusterSpec {
             unfenceable: Vec::new(),
             fabric_fencing: false,
             onboard_bmcs: Vec::new(),
+            old_cpus: Vec::new(),
+            cpu_models: Vec::new(),
             bmc_ports: BTreeMap::new(),
             watchdogs: Vec::new(),
             fence_daemon: String::new(),

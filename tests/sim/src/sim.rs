@@ -17,6 +17,7 @@ use crate::shape::ClusterSpec;
 use crate::tables::Hosts;
 use crate::trace::Trace;
 use crate::upgrades::Build;
+use crate::world::cpus::GuestCpus;
 use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
 use crate::world::disk_locks::DiskLocks;
@@ -195,6 +196,8 @@ pub(crate) struct Host {
     /// `Some` while the operating system is shutting down. The inner value is the delay until it boots again, if it
     /// does.
     pub(crate) shuts_down: Option<Option<u64>>,
+    /// When its last shutdown began.
+    pub(crate) shutdown_began: u64,
     /// It is off after a clean shutdown that the other hosts know of, so they must not fence it (S14).
     pub(crate) shut_down_cleanly: bool,
     pub(crate) dies_after_actions: Option<u32>,
@@ -257,6 +260,7 @@ pub struct Sim {
     pub(crate) host_health: HostHealth,
     /// The domain definitions in each host's libvirt.
     pub(crate) definitions: Definitions,
+    pub(crate) guest_cpus: GuestCpus,
     pub(crate) virsh_migrations: Vec<VirshMigration>,
     pub(crate) local_state: LocalState,
     pub(crate) patching: Patching,
@@ -295,6 +299,7 @@ impl Sim {
             gave_up: false,
             build: Build::Newer,
             shuts_down: None,
+            shutdown_began: 0,
             shut_down_cleanly: false,
             dies_after_actions: None,
         };
@@ -331,6 +336,7 @@ impl Sim {
             unknown: BTreeSet::new(),
             host_health: HostHealth::default(),
             definitions: Definitions::default(),
+            guest_cpus: GuestCpus::default(),
             virsh_migrations: Vec::new(),
             local_state: LocalState::default(),
             patching: Patching::default(),

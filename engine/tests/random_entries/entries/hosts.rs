@@ -3,11 +3,16 @@
 use super::{EntryGenerator, boot};
 use belay_engine::state::State;
 use belay_proto::check::{Finding, FindingKind, Found};
+use belay_proto::cpu::Cpu;
 use belay_proto::disk_claims::{DiskClaim, DiskClaims, DomainClaims};
+use belay_proto::entry::Observation;
 use belay_proto::entry::{Departure, DeviceProblem, EntryPayload, FenceOutcome};
 use belay_proto::health::{HealthReport, Level, Network, NetworkReport, Source, Symptom, Tap, Uplink};
+use belay_proto::huge_pages::{Pool, Pools};
+use belay_proto::migration::Unmigratable;
 use belay_proto::{CorosyncFile, Delays, HostFacts, ServiceName, Size, Span};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 impl EntryGenerator<'_, '_> {
     pub(super) fn facts(&mut self) -> EntryPayload {
@@ -18,16 +23,41 @@ impl EntryGenerator<'_, '_> {
             let span = |sides| [Span::millis(120), Span::ZERO, Span(u64::MAX)][sides];
             return EntryPayload::Delays(Delays { pause: span(self.dice.below(3)), token: span(self.dice.below(3)) });
         }
-        let host = HostFacts {
-            memory_mib: [16_384, 1024, 0, u64::MAX][self.dice.below(4)],
-            cpus: [8, 1, 0, u32::MAX][self.dice.below(4)],
-        };
+        let mut host =
+            HostFacts::new([16_384, 1024, 0, u64::MAX][self.dice.below(4)], [8, 1, 0, u32::MAX][self.dice.below(4)]);
+        let has_hardware = self.dice.once_in(3);
+        if has_hardware {
+            let pool = Pool { reserved_mib: self.memory_mib(), surplus_mib: self.memory_mib() };
+            host.huge_pages = Some(Pools { two_mib: pool, one_gib: pool, ..Pools::default() });
+            (host.cpu, host.cpu_is_pending) = (Some(self.cpu()), self.dice.once_in(8));
+        }
         let mut domains = BTreeMap::new();
         for _ in 0..self.dice.below(4) {
-            let memory_mib = [512, 8192, 0, u64::MAX][self.dice.below(4)];
-            domains.insert(self.domain(), Size { memory_mib, vcpus: [1, 16, 0, u32::MAX][self.dice.below(4)] });
+            let mut size = Size::new(self.memory_mib(), [1, 16, 0, u32::MAX][self.dice.below(4)]);
+            if has_hardware {
+                (size.huge_pages_mib.default_size, size.huge_pages_mib.one_gib) =
+                    (self.memory_mib(), self.memory_mib());
+            }
+            domains.insert(self.domain(), size);
         }
         EntryPayload::Facts { kind: "vm".into(), host, domains }
+    }
+
+    fn memory_mib(&mut self) -> u64 {
+        [512, 8192, 0, u64::MAX][self.dice.below(4)]
+    }
+
+    fn cpu(&mut self) -> Arc<Cpu> {
+        let vendor = [Some("Intel"), Some("AMD"), None][self.dice.below(3)];
+        Arc::new(Cpu::new(&self.text(), vendor, ["sse2", "avx"].into_iter().take(self.dice.below(3))))
+    }
+
+    pub(super) fn mobility(&mut self) -> Observation {
+        match self.dice.below(3) {
+            0 => Observation::Converges,
+            1 => Observation::CpuModel(self.cpu()),
+            _ => Observation::Unmigratable(Unmigratable::ALL.get(self.dice.below(9)).copied()),
+        }
     }
 
     fn health(&mut self) -> EntryPayload {
@@ -75,7 +105,7 @@ impl EntryGenerator<'_, '_> {
                 vms: ServiceName::vm(&self.domain()).map(|vm| (vm, uuid)).into_iter().collect(),
             };
         }
-        let size = self.dice.once_in(4).then_some(belay_proto::Size { memory_mib: u64::MAX, vcpus: u32::MAX });
+        let size = self.dice.once_in(4).then_some(belay_proto::Size::new(u64::MAX, u32::MAX));
         let vm = belay_proto::UnmanagedVm { name: self.domain(), size };
         let domains: BTreeMap<_, _> = (0..self.dice.below(2)).map(|_| (uuid.clone(), vm.clone())).collect();
         EntryPayload::Unprotected { domains: domains.into() }

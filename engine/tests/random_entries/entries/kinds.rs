@@ -122,7 +122,10 @@ pub(crate) fn kind(what: &EntryPayload) -> &'static str {
         },
         EntryPayload::Observation { seen, .. } => match seen {
             Observation::Gone { .. } => "gone",
-            Observation::Transfers(_) => "transfers",
+            Observation::Transfers(_)
+            | Observation::Converges
+            | Observation::CpuModel(_)
+            | Observation::Unmigratable(_) => "transfers",
             Observation::Switched { .. } => "switched",
             Observation::Running => "running",
             Observation::Paused { .. } => "paused",

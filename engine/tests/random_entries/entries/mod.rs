@@ -461,6 +461,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
                 Observation::Health { hang: (!self.dice.once_in(4)).then_some(hang), screenshot: Some(self.text()) }
             }
             13 => Observation::Transfers(Transfer { left_bytes: u64::MAX, ..Transfer::default() }),
+            14 if self.dice.once_in(2) => self.mobility(),
             14 => Observation::Switched { pause: Span(u64::MAX) },
             _ => Observation::Unknown { reason: self.text() },
         };

@@ -106,6 +106,7 @@ impl Sim {
         self.trace.note(self.now, host, || format!("begins to migrate {service} to node{to}"));
         self.check_quorum(host, "migrates");
         self.check_disabled_and_frozen(host, service, "migrated", false);
+        self.check_cpu(domain_of(service), to);
         // The source may not know yet that the target is off. No copy can arrive there, so do not count that host.
         if self.pid_of(host, domain_of(service)).is_some() && self.hosts.get(&to).is_some_and(|h| h.powered) {
             self.facts.possible_hosts.entry(service.clone()).or_default().insert(to);

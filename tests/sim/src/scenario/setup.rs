@@ -198,6 +198,12 @@ impl Setup {
         self.of(Kind::Host).filter(|host| host.get("onboard-bmc").is_some()).filter_map(Element::number).collect()
     }
 
+    /// The hosts that have an older CPU, and the VMs whose CPU model fits them.
+    pub(crate) fn old_cpus(&self) -> (Vec<u32>, Vec<String>) {
+        let old = |kind| self.of(kind).filter(|item| item.get("old-cpu").is_some());
+        (old(Kind::Host).filter_map(Element::number).collect(), old(Kind::Vm).map(|vm| vm.name.clone()).collect())
+    }
+
     /// The `cluster.conf` of this cluster.
     #[must_use]
     pub fn text(&self, environment: &Environment) -> String {
@@ -298,7 +304,7 @@ impl Element {
             "watchdog" => self.kind != Kind::Host,
             _ => !matches!(
                 key,
-                "fence" | "unfence" | "onboard-bmc" | "start-timeout" | "stop-timeout" | "migrate-timeout"
+                "fence" | "unfence" | "onboard-bmc" | "old-cpu" | "start-timeout" | "stop-timeout" | "migrate-timeout"
             ),
         };
         let mut text = String::new();

@@ -34,6 +34,7 @@ pub(super) fn shape(setup: &Setup, warnings: &[String]) -> Result<ClusterSpec, S
     shape.unfenceable = cluster.nodes.values().filter(|node| node.methods.is_empty()).map(|node| node.id.0).collect();
     shape.watchdogs = setup.watchdogs();
     shape.onboard_bmcs = setup.onboard_bmcs();
+    (shape.old_cpus, shape.cpu_models) = setup.old_cpus();
     for (name, service) in &cluster.services {
         let policy = vm_shape(&cluster, name, &service.policy);
         match service.kind.tree() {

@@ -45,6 +45,7 @@ impl Sim {
         self.definitions.running.entry((host, name.to_owned())).or_insert_with(|| definition(name, 1));
         // libvirt ignores the text if the domain runs already.
         if self.hosts.get(&host).is_some_and(|h| !h.hypervisor.domains.contains_key(name)) {
+            self.guest_probes_cpu(host, name);
             self.definitions.running.insert((host, name.to_owned()), text.clone());
             let before = self.definitions.defined.insert((host, name.to_owned()), text.clone());
             let before = before.unwrap_or_else(|| text.clone());
@@ -112,6 +113,7 @@ impl Sim {
         DomainDefinition {
             persistent: self.definitions.defined.get(&key).cloned(),
             running,
+            cpu: self.cpu_model_of(name),
             snapshots: u32::from(self.has_snapshots(host, name)),
             ..DomainDefinition::default()
         }

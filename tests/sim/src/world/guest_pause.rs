@@ -68,7 +68,10 @@ impl Sim {
         self.trace.fault(self.now, &format!("{name}: {what:?}"));
         let domain = || name.to_owned();
         match what {
-            GuestEvent::Reboot => self.send_agent_event(host, AgentEvent::Rebooted { name: domain() }),
+            GuestEvent::Reboot => {
+                self.guest_probes_cpu(host, &domain());
+                self.send_agent_event(host, AgentEvent::Rebooted { name: domain() });
+            }
             GuestEvent::MountHangs(mount) => self.hang_mount(host, name, mount),
             GuestEvent::Backup(runs) => self.set_backup(host, name, runs),
             GuestEvent::Ails(what) => self.set_guest_fault(host, name, what),

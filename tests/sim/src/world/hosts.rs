@@ -8,6 +8,9 @@ use belay_engine::node::Event;
 use belay_proto::NodeId;
 use belay_proto::entry::{Departure, GoneReason};
 
+/// A host that shuts down goes off after this time, even if its daemon has not exited.
+const SHUTDOWN_MS: u64 = 360_000;
+
 impl Sim {
     pub(crate) fn world_event(&mut self, event: WorldEvent) {
         match event {
@@ -240,11 +243,10 @@ impl Sim {
     /// Shuts a host down cleanly, and boots it again after this time, if any.
     pub fn shut_down(&mut self, host: NodeId, boots_after: Option<u64>) {
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered && h.shuts_down.is_none()) else { return };
-        h.shuts_down = Some(boots_after);
+        (h.shuts_down, h.shutdown_began) = (Some(boots_after), self.now);
         self.trace.fault(self.now, &format!("node{host} shuts down"));
         self.leave(host, Departure::ShutDown);
-        // systemd kills a daemon that does not exit.
-        self.host_after(host, 360_000, HostEvent::Halt);
+        self.host_after(host, SHUTDOWN_MS, HostEvent::Halt);
     }
 
     fn shuts_down(&self, host: NodeId) -> bool {
@@ -253,6 +255,12 @@ impl Sim {
 
     /// Completes a host's shutdown.
     pub(crate) fn halt(&mut self, host: NodeId) {
+        // The real daemon waits longer by as much as the cluster has extended the shutdown.
+        let extension = self.daemon(host).map_or(0, |daemon| daemon.node.state().shutdown_extension(host).0);
+        let end = self.hosts.get(&host).map_or(0, |h| h.shutdown_began) + SHUTDOWN_MS + extension;
+        if extension > 0 && self.now < end {
+            return self.host_after(host, end - self.now, HostEvent::Halt);
+        }
         let Some(boots_after) = self.hosts.get_mut(&host).and_then(|h| h.shuts_down.take()) else { return };
         self.power_off(host, "is off after its shutdown");
         if let Some(delay) = boots_after {

@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 const HYPERVISOR: &str = "sim:///system";
 
 /// The size that each host reports. The configuration may set another one.
-const HOST: HostFacts = HostFacts { memory_mib: 65_536, cpus: 16 };
+const HOST: HostFacts = HostFacts::new(65_536, 16);
 /// The size of each VM for which the configuration sets none. It is so small that it always fits.
-pub(crate) const GUEST: Size = Size { memory_mib: 1, vcpus: 1 };
+pub(crate) const GUEST: Size = Size::new(1, 1);
 
 #[derive(Debug)]
 pub(crate) enum VmExecutorEvent {
@@ -331,7 +331,7 @@ impl Sim {
             return self.service_executor_after(host, again, VmExecutorEvent::Connects { agent });
         }
         if !std::mem::replace(&mut vm_executor.agent.connected, true) {
-            for event in [AgentEvent::Host(HOST), AgentEvent::Connected] {
+            for event in [AgentEvent::Host(HostFacts { cpu: self.cpu_of_host(host), ..HOST }), AgentEvent::Connected] {
                 self.service_executor_after(host, 0, VmExecutorEvent::Said { agent, what: NoticeKind::Event(event) });
             }
             self.name_defined_domains(host);
