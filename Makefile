@@ -110,6 +110,7 @@ slow-tests: ## the scenes of the lab that mostly wait, and those that test the l
 	$(LAB) --ignored slow_host_health/
 	$(LAB) --ignored slow_hangs/
 	$(LAB) --ignored slow_disks/
+	$(LAB) --ignored slow_reboot/
 silence: MINUTES ?= 122
 silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.txt (MINUTES=122; CI does not run it)
 	@packaging/install-prerequisites test

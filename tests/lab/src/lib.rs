@@ -33,6 +33,7 @@ pub mod lease;
 pub mod linux;
 pub mod netns;
 pub mod network;
+mod old_cpu;
 pub mod power;
 mod processes;
 pub mod released;

@@ -19,6 +19,7 @@ mod hosts;
 mod lab_network;
 mod manual;
 mod migrations;
+mod mixed_hardware;
 mod new_user;
 mod ordinary_days;
 mod planned;
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
         from_git::tests(),
         hangs::tests(),
         migrations::tests(),
+        mixed_hardware::tests(),
         manual::tests(),
         standstill::tests(),
         dead_bmc::tests(),

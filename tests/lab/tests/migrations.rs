@@ -37,7 +37,7 @@ fn ready(cluster: &Cluster) -> Result<()> {
 }
 
 /// Runs a command, which must end with this status and say these texts.
-fn says(host: &Host, command: &str, status: i32, texts: &[&str]) -> Result<()> {
+pub(crate) fn says(host: &Host, command: &str, status: i32, texts: &[&str]) -> Result<()> {
     let output = host.run_within(command, PATIENCE)?;
     let said = output.stdout + &output.stderr;
     eprintln!("{}# {command}\n{said}", host.name);
@@ -49,7 +49,7 @@ fn says(host: &Host, command: &str, status: i32, texts: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn comes_to_say(host: &Host, command: &str, text: &str) -> Result<()> {
+pub(crate) fn comes_to_say(host: &Host, command: &str, text: &str) -> Result<()> {
     until(text, PATIENCE, || host.run(command).ok().filter(|said| said.stdout.contains(text))).map(drop)
 }
 

@@ -75,7 +75,7 @@ const ROTATING: &[Group] = &[
     },
     with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/"]),
     with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
-    with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/"]),
+    with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/mixed_hardware/"]),
     with_hosts("guests", &["tools"], &["lab/real_guests/", "lab/linux_guests/", "lab/definitions/"]),
     with_hosts("ordinary-days", &["tools"], &["lab/ordinary_days/"]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
