@@ -93,14 +93,23 @@ fn unmanaged(cluster: &Cluster) -> Result<()> {
     says(here, "belay migrate 101 && ! belay status | grep 'Not protected'", 0, &["done; it runs on"])
 }
 
-/// The real race lasts for a moment, so a hook on the target answers once with libvirt's words.
+/// The real race lasts for a moment. libvirt reports a domain with the same name and another UUID with the same error
+/// code but other words, so a hook on the target defines one for the first attempt, and undefines it for the second.
 fn target_undefines(cluster: &Cluster) -> Result<()> {
     let target = &cluster.lab.hosts()[(cluster.host_of("a")?.number + 1) % 3];
-    let hook =
-        "[ $1$2 != aprepare ] || ! mkdir /run/refused || { echo domain a is already being removed >&2; exit 1; }";
-    target.must(&format!("printf '%s\\n' '#!/bin/sh' '{hook}' | install /dev/stdin /etc/libvirt/hooks/qemu.d/once"))?;
+    target.must(
+        r#"install /dev/stdin /etc/libvirt/hooks/qemu.d/once <<'END'
+#!/bin/sh
+[ $1$2 = amigrate ] || exit 0
+exec >/dev/null 2>&1
+virsh undefine a
+echo >>/run/attempts
+[ $(wc -l </run/attempts) != 1 ] || echo "<domain type='qemu'><name>a</name><memory>32768</memory>
+    <os><type>hvm</type></os></domain>" | virsh define /dev/stdin
+END"#,
+    )?;
     says(target, &format!("belay migrate a --to {}", target.name), 0, &["done; it runs on"])?;
-    target.must("rm -r /etc/libvirt/hooks/qemu.d/once /run/refused").map(drop)
+    target.must("rm /etc/libvirt/hooks/qemu.d/once && test $(wc -l </run/attempts) = 2").map(drop)
 }
 
 /// corosync shares the link. The kernel does not show its speed here, so `migration_bandwidth` is 70 % of it.

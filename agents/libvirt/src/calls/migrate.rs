@@ -1,4 +1,4 @@
-//! `migrate`, `steer_migration`, `cancel_migration` and `abort_job`.
+//! `migrate` and `steer_migration`.
 //!
 //! Belay uses libvirt's peer-to-peer migration, which continues even if this agent exits. The answer is only libvirt's
 //! result, so the daemon must list the domains on both hosts to learn where the domain is running.
@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use virt::connect::Connect;
 use virt::domain::{Domain, MigrateParameters};
-use virt::error::ErrorNumber;
+use virt::error::{Error, ErrorDomain, ErrorNumber};
 
 /// How long to wait for the event that has the guest's downtime. libvirt sends it before it answers the call.
 const EVENT_WITHIN: Duration = Duration::from_millis(500);
@@ -114,9 +114,8 @@ pub(super) fn migrate(
     };
     let mut result = open_call.in_libvirt("migrating the domain", attempt);
     // A host that has just returned undefines its stale copy of the domain, possibly just as the domain fails back to
-    // it. libvirt then refuses the migration before it has touched the guest, so it is safe to retry. There is no
-    // specific error code for this, so the retry happens only if libvirt's message is in English.
-    if matches!(&result, Ok(Err(error)) if error.message().contains("is already being removed")) {
+    // it. libvirt then refuses the migration before it has touched the guest, so it is safe to retry.
+    if matches!(&result, Ok(Err(error)) if conflicts_on_target(error)) {
         std::thread::sleep(REMOVED_WITHIN);
         result = prepare_target(&session, name, &active.domain, target.to)
             .and_then(|()| open_call.in_libvirt("migrating the domain", attempt));
@@ -126,7 +125,7 @@ pub(super) fn migrate(
         context.domains.set_migrating(&active.uuid, false);
         // libvirt refuses to migrate during a block job. It has no specific error code for that, and the message is
         // translated, so check for the job.
-        if matches!(&result, Ok(Err(error)) if error.code() == virt::error::ErrorNumber::OperationInvalid.into())
+        if matches!(&result, Ok(Err(error)) if error.code() == ErrorNumber::OperationInvalid.into())
             && has_block_job(&session, &active.domain)
         {
             return Ok(Answer::Busy(ForeignJob::BlockJob));
@@ -143,6 +142,15 @@ pub(super) fn migrate(
     }
     let pause = completion.and_then(|completion| completion.pause_ms(EVENT_WITHIN));
     Ok(pause.map_or(Answer::Migrated, |pause_ms| Answer::Switched { pause_ms }))
+}
+
+/// Whether the target's libvirt could not add the domain to its list, as when it is just removing one with that UUID.
+///
+/// The message is in the language of the target's libvirt, so this goes by the error's code and origin. They also match
+/// a lasting conflict of names or UUIDs, for which the retry merely fails again. A migration that fails after it has
+/// begun has another origin, the QEMU driver.
+fn conflicts_on_target(error: &Error) -> bool {
+    error.code() == ErrorNumber::OperationFailed.into() && error.domain() == ErrorDomain::Domain.into()
 }
 
 /// Determines the bandwidth limit that all migrations share. `None` if Belay sets no limit.
@@ -209,7 +217,7 @@ fn prepare_target(session: &Session<'_>, name: &str, domain: &Domain, to: &str) 
         if shares_tpm && definition::persistent(&target, name)?.is_none() {
             definition::define_without_autostart(&target, &with_accepted_firmware(&xml).unwrap_or(xml))?;
         }
-        Ok::<(), virt::error::Error>(())
+        Ok::<(), Error>(())
     })?;
     match prepared {
         Err(error) if shares_tpm => Err(failed(format!(
@@ -264,37 +272,6 @@ pub(super) fn host_in(uri: &str) -> &str {
     let host = place.rsplit('@').next().unwrap_or_default();
     let host = if host.starts_with('[') { host.split_inclusive(']').next() } else { host.split(':').next() };
     host.unwrap_or_default()
-}
-
-/// Aborts the domain's outgoing migration. The answer is also `Cancelled` if there was none, or if it was too late to
-/// abort it, so it does not tell on which host the domain is running.
-pub(super) fn cancel(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let session = context.session(open_call)?;
-    let active = session.require_running_with(name, ", so there is no migration to cancel")?;
-    // libvirt aborts whichever job is running, which may be the backup that kept the migration from beginning.
-    if session.ask("looking for a migration", |_| native::running_job(&active.domain))? != Some(Job::Outgoing) {
-        return Ok(Answer::Cancelled);
-    }
-    match open_call.in_libvirt("cancelling the migration", || native::abort_job(&active.domain))? {
-        Ok(()) => Ok(Answer::Cancelled),
-        // The migration has just finished, or is too close to finishing to be aborted. Wait for it, because only its
-        // result decides where the domain runs.
-        Err(error) if error.code() == ErrorNumber::OperationInvalid.into() => {
-            while native::is_outgoing(&active.domain) {
-                open_call.ensure_may_continue()?;
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            Ok(Answer::Cancelled)
-        }
-        Err(error) => Err(session.fault(&error)),
-    }
-}
-
-pub(super) fn abort_foreign_job(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
-    let session = context.session(open_call)?;
-    let active = session.require_running_with(name, ", so there is no job to abort")?;
-    session.ask("aborting the job", |_| native::abort_job(&active.domain))?;
-    Ok(Answer::Cancelled)
 }
 
 fn has_block_job(session: &Session<'_>, domain: &Domain) -> bool {

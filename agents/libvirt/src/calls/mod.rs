@@ -2,6 +2,7 @@
 //!
 //! This file routes each call to its module. All of those build on [`context`] and [`faults`].
 
+mod cancel;
 mod check;
 mod claims;
 mod context;
@@ -53,8 +54,8 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::SteerMigration { name, pause_ms, shared_by } => {
             migrate::steer(context, open_call, name, *pause_ms, *shared_by)
         }
-        CallKind::CancelMigration { name } => migrate::cancel(context, open_call, name),
-        CallKind::AbortJob { name } => migrate::abort_foreign_job(context, open_call, name),
+        CallKind::CancelMigration { name } => cancel::cancel(context, open_call, name),
+        CallKind::AbortJob { name } => cancel::abort_foreign_job(context, open_call, name),
         CallKind::PutBack { name, carried } => restore_metadata::restore(context, open_call, name, carried),
         CallKind::Definition { name } => definition::read(context, open_call, name),
         CallKind::DisksInUse { names } => claims::in_use(context, open_call, names),
