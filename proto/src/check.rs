@@ -84,6 +84,12 @@ pub enum FindingKind {
     SkippedProgram,
     /// The host has fewer huge pages than the VM needs.
     HugePages,
+    /// A bridge that VMs or corosync use blocks each new port for a while.
+    ForwardDelay,
+    /// logind does not delay a shutdown for as long as the VMs may need to leave.
+    ShutdownDelay,
+    /// The watchdog's driver is blacklisted, so it is not loaded at boot.
+    WatchdogDriver,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -98,6 +104,15 @@ impl FindingKind {
             self,
             Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret | Resource | HugePages
         )
+    }
+
+    /// Whether a new finding of this kind after an update suggests that the update has damaged the host.
+    ///
+    /// The exceptions are settings that Belay 0.3 did not check, and that keep no VM from running. They would look like
+    /// a regression caused by the update that installs a newer Belay.
+    #[must_use]
+    pub fn suggests_bad_update(self) -> bool {
+        !matches!(self, Self::SkippedProgram | Self::ForwardDelay | Self::ShutdownDelay | Self::WatchdogDriver)
     }
 }
 
@@ -170,7 +185,7 @@ crate::since! {
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;
         SERVICES: Resource;
         V0_3: AfterBoot;
-        V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages;
+        V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages, ForwardDelay, ShutdownDelay, WatchdogDriver;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

@@ -7,6 +7,7 @@
 
 pub mod activity;
 pub mod address;
+pub mod bridge;
 pub mod emulator;
 pub mod file;
 pub mod migration_keys;

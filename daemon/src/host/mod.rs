@@ -4,20 +4,26 @@
 //! runs on its own thread with a timeout. The libvirt agent adds the findings about libvirt.
 
 mod after_fencing;
+mod bridges;
 mod clock;
+mod drop_ins;
 mod gfs2;
 mod links;
 mod names;
 mod power_button;
 mod program_folders;
 mod quorum_device;
+mod shutdown_delay;
 mod storage;
 #[cfg(test)]
 mod tests;
 mod updates;
 mod watchdog;
+mod watchdog_driver;
 
 pub(crate) use after_fencing::FENCED_FAILURES;
+use belay_config::model::{Cluster, WatchdogUse};
+use belay_proto::Span;
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_system::program::{Cause, Program};
@@ -36,6 +42,7 @@ const CHECKS: &[Check] = &[
     ("the names of the other hosts", names::findings),
     ("its links", links::broken),
     ("full-sized packets", links::large_packets),
+    ("its bridges", bridges::findings),
     ("the quorum device", quorum_device::findings),
     ("its clock", clock::findings),
     ("its lock manager", gfs2::findings),
@@ -43,7 +50,9 @@ const CHECKS: &[Check] = &[
     ("its program folders", program_folders::findings),
     ("its automatic updates", updates::findings),
     ("its power button", power_button::findings),
+    ("its shutdown delay", shutdown_delay::findings),
     ("its watchdog", watchdog::findings),
+    ("its watchdog driver", watchdog_driver::findings),
 ];
 
 /// An older libvirt agent also reports these kinds, perhaps in other words. Its findings of these kinds are dropped, to
@@ -57,6 +66,14 @@ const DUPLICATED_BY_OLDER_AGENTS: [FindingKind; 8] = {
 const PROGRAM_LIMIT: Duration = Duration::from_secs(8);
 const CONFIRM_AFTER: Duration = Duration::from_secs(6);
 
+/// What the checks need from the configuration.
+#[derive(Clone, Copy, Debug, Default)]
+struct Settings {
+    shutdown_timeout: Span,
+    /// Whether the daemon itself has the watchdog's driver loaded if the device is missing.
+    loads_watchdog_driver: bool,
+}
+
 /// What the checks know of this host.
 #[derive(Default)]
 struct Host {
@@ -64,6 +81,7 @@ struct Host {
     others: Vec<OtherHost>,
     /// Whether the cluster relies on its watchdog.
     watchdog: bool,
+    settings: Settings,
     /// The path of the libvirt agent. Belay's other helper programs are in the same directory.
     agent: PathBuf,
     /// The programs that have timed out.
@@ -90,6 +108,7 @@ impl Host {
 pub(crate) struct HostChecks {
     checks: &'static [Check],
     agent: PathBuf,
+    settings: Settings,
     /// The checks that timed out. A hung thread cannot be cancelled, so its check is not started again until it has
     /// returned.
     overdue: Arc<Mutex<Vec<Running>>>,
@@ -101,7 +120,17 @@ type Running = (&'static str, JoinHandle<Vec<Finding>>);
 
 impl HostChecks {
     pub(crate) fn new(agent: PathBuf) -> Self {
-        Self { checks: CHECKS, agent, overdue: Arc::default(), storage: storage::StorageChecks::default() }
+        let (settings, storage) = (Settings::default(), storage::StorageChecks::default());
+        Self { checks: CHECKS, agent, settings, overdue: Arc::default(), storage }
+    }
+
+    /// Sets the configuration for the following checks.
+    pub(crate) fn configure(&mut self, config: &Cluster) {
+        self.storage.timeout = config.fence_daemon.storage_timeout;
+        self.settings = Settings {
+            shutdown_timeout: config.placement.shutdown_timeout,
+            loads_watchdog_driver: config.fence_daemon.watchdog == WatchdogUse::Fallback,
+        };
     }
 
     /// Runs the checks concurrently with the agent's `call`, and merges the findings of both.
@@ -112,7 +141,8 @@ impl HostChecks {
         watchdog: bool,
         within: Duration,
     ) -> Answer {
-        let host = Arc::new(Host { others, watchdog, agent: self.agent.clone(), ..Host::default() });
+        let host =
+            Arc::new(Host { others, watchdog, settings: self.settings, agent: self.agent.clone(), ..Host::default() });
         let (own, answer) = tokio::join!(self.findings(host, within), call);
         let of_host = |finding| Found::new(finding, Vec::new());
         let mut found = match answer {

@@ -6,7 +6,8 @@ use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::repair::Repair;
 
-const LOGIND: [&str; 3] = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
+pub(super) const LOGIND: [&str; 3] =
+    ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let [service, object, interface] = LOGIND;

@@ -11,7 +11,7 @@ use std::fs;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-const FIX: &str = "systemctl enable --now belay-watchdog-driver";
+pub(super) const FIX: &str = "systemctl enable --now belay-watchdog-driver";
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     if !host.watchdog {

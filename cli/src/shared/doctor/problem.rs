@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// The subject (the heading in the report) for each kind of finding.
-const SUBJECTS: [(FindingKind, &str); 14] = [
+const SUBJECTS: [(FindingKind, &str); 16] = [
     (FindingKind::Conflict, "conflicts between VMs"),
     (NEED, "needs of VMs"),
     (FindingKind::OtherManager, "other managers of VMs"),
@@ -18,10 +18,12 @@ const SUBJECTS: [(FindingKind, &str); 14] = [
     (FindingKind::Name, "names"),
     (FindingKind::Clock, "clocks"),
     (FindingKind::Link, "links"),
+    (FindingKind::ForwardDelay, "bridges"),
     (FindingKind::Migration, "live migration"),
     (FindingKind::Watchdog, "watchdogs"),
     (FindingKind::Updates, "automatic updates"),
     (FindingKind::PowerButton, "power buttons"),
+    (FindingKind::ShutdownDelay, "shutdown delays"),
     (FindingKind::SkippedProgram, "program folders"),
     (FindingKind::NotChecked, "unfinished checks"),
 ];
@@ -77,6 +79,7 @@ pub(crate) fn subject(kind: FindingKind) -> &'static str {
     let kind = match kind {
         FindingKind::QuorumDevice => FindingKind::Link,
         FindingKind::StorageLock => FindingKind::StorageSetting,
+        FindingKind::WatchdogDriver => FindingKind::Watchdog,
         FindingKind::AfterBoot => NEED,
         kind if kind.prevents_start() => NEED,
         kind => kind,

@@ -105,7 +105,7 @@ impl Actor {
                     }
                     let assignments = incoming.borrow_and_update().clone();
                     if let (Some(host), Some(order)) = (&mut self.host, &assignments.check) {
-                        host.storage.timeout = order.config.fence_daemon.storage_timeout;
+                        host.configure(&order.config);
                     }
                     VmEvent::Assigned(assignments)
                 }

@@ -287,10 +287,7 @@ impl<'a> HostUpdate<'a> {
     /// later round pauses the run.
     fn check(self) -> StepResult {
         wait_for(self.checks_pending())?;
-        // Ignore `SkippedProgram`. Older versions of Belay did not report it, so it would look like a regression caused
-        // by the update that installs a newer Belay.
-        let (finding, checked) =
-            (self.new_finding(|kind| kind != FindingKind::SkippedProgram), self.state.checks().begun());
+        let (finding, checked) = (self.new_finding(FindingKind::suggests_bad_update), self.state.checks().begun());
         if self.run.since + SETTLES_WITHIN <= checked {
             pause_for(finding)
         } else if finding.is_some() && checked + ASK_EVERY <= self.state.time() {

@@ -4,6 +4,7 @@
 //! firmware and CPU. Disks, networks and devices are looked up one by one instead, so that the answer names all that
 //! are missing, and not just the first.
 
+mod bridges;
 mod candidate;
 mod cpus;
 mod emulator;
@@ -43,6 +44,8 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
             session.ask("looking its disks up", |connect| Ok(other_disks(connect, candidate.xml)))?;
         needs.disks.extend(volumes);
         found.extend(parts::findings(&context.paths, &definition, &needs));
+        let bridges = session.ask("looking its bridges up", |connect| Ok(bridges::names(connect, &definition)))?;
+        found.extend(bridges.iter().filter_map(|bridge| bridges::finding(bridge)));
         let other = disks::on_other_storage(&context.paths, &definition, candidate.disks);
         found.extend(other.into_iter().map(|text| Finding::new(FindingKind::Storage, text)));
         // Network disks cannot be read without their secret, and a missing secret has been reported already.
