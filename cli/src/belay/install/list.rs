@@ -37,6 +37,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 
 const SCRIPTS: &[Embedded] = embed![
     "packaging/fence_belay_ceph" => "SBINDIR/",
+    "packaging/keep-shutdown-delay" => "LIBEXECDIR/",
     "packaging/libvirt-hook" => "HOOKPROGRAMDIR/belay-libvirt-hook",
     "packaging/load-watchdog-driver" => "LIBEXECDIR/",
     "packaging/nfs-expire" => "LIBEXECDIR/",
@@ -70,6 +71,7 @@ const DATA: &[Embedded] = embed![
     "systemd/sysusers.d/belay.conf" => "SYSUSERSDIR/",
     "systemd/tmpfiles.d/belay.conf" => "TMPFILESDIR/",
     "systemd/logind.conf.d/belay.conf" => "LOGINDDIR/",
+    "systemd/logind.conf.d/zz-belay.conf" => "LOGINDDIR/",
     "packaging/man/belay-rhcs-compat.8" => "MANDIR/man8/",
     "packaging/man/belayd.8" => "MANDIR/man8/",
     "packaging/man/fence_belay_ceph.8" => "MANDIR/man8/",

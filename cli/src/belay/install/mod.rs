@@ -76,7 +76,7 @@ fn install(layout: &Layout, manual: ManualPages, console: &mut Console) -> Resul
     let is_from_make = record.is_empty() && layout.path("UNITDIR/belayd.service").exists();
     let unrecorded = if is_from_make { Unrecorded::Replace } else { Unrecorded::Refuse };
     report_kept(&record.install(&list::product(layout, &programs, manual), unrecorded)?, console);
-    system::load_files(console)?;
+    system::load_files(layout, console)?;
     system::load_selinux_module(&layout.path("SELINUXDIR/belay.cil"), console);
     let restarted = system::restart_daemons()?;
     console.print(&format!(
@@ -121,7 +121,7 @@ pub(super) fn run_for_make(options: &InstallBuild, manual: ManualPages, console:
     }
     report_kept(&Manifest::read(layout.path(list::RECORD))?.install(&files, Unrecorded::Replace)?, console);
     if system::has_systemd() {
-        system::load_files(console)?;
+        system::load_files(&layout, console)?;
         console.print(&format!("Belay is installed.\n{}\n", next_step()))?;
     }
     Ok(0)

@@ -1,6 +1,7 @@
 //! Makes systemd, libvirt and SELinux pick up an installation or a removal. The scripts in `packaging/deb` and
 //! `packaging/rpm` do the same for the packages.
 
+use super::layout::Layout;
 use crate::setup::services::systemctl;
 use crate::shared::console::{Console, Failure};
 use belay_proto::control::{DEFAULT_SOCKET, DEFAULT_STATE_DIR};
@@ -37,9 +38,10 @@ fn is_active(unit: &str) -> bool {
 }
 
 /// Creates the group and the directories, and makes systemd and libvirt read the new files.
-pub(super) fn load_files(console: &mut Console) -> Result<(), Failure> {
+pub(super) fn load_files(layout: &Layout, console: &mut Console) -> Result<(), Failure> {
     run(&["systemd-sysusers", "belay.conf"])?;
     run(&["systemd-tmpfiles", "--create", "belay.conf"])?;
+    console.print(&output(&[&layout.path("LIBEXECDIR/keep-shutdown-delay").to_string_lossy()])?)?;
     reload(console)
 }
 
@@ -109,7 +111,11 @@ pub(super) fn remove_hook_files() -> Result<(), Failure> {
 }
 
 fn run(words: &[&str]) -> Result<(), Failure> {
+    output(words).map(drop)
+}
+
+fn output(words: &[&str]) -> Result<String, Failure> {
     let failed = |reason: &str| Failure::of(format!("{}: {reason}", belay_proto::text::command(words)));
     let ended = Program::of_words(words, LIMIT).run().map_err(|error| failed(&error.cause.to_string()))?;
-    if ended.status.success() { Ok(()) } else { Err(failed(ended.stderr.trim())) }
+    if ended.status.success() { Ok(ended.stdout) } else { Err(failed(ended.stderr.trim())) }
 }
