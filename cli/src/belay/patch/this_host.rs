@@ -31,7 +31,7 @@ const JOURNAL: &str = "run on that host: journalctl -u belay-patch";
 
 /// The record of the last order, with the reason if it has failed.
 type Note = (PatchOrder, Option<String>);
-type Environment = [(&'static str, String); 2];
+type Environment = [(&'static str, String); 3];
 
 pub(super) fn run(socket: &Path, folders: &[PathBuf], console: &mut Console) -> Result<u8, Failure> {
     let notes =
@@ -49,8 +49,11 @@ pub(super) fn run(socket: &Path, folders: &[PathBuf], console: &mut Console) -> 
         let failure = match std::fs::read(&file).ok().and_then(|text| serde_json::from_slice::<Note>(&text).ok()) {
             Some((last, failure)) if last == order => failure,
             _ => {
-                let environment = [("BELAY_PATCH_HOST", host), ("BELAY_THIS_HOST", status.node)]
-                    .map(|(name, id)| (name, member_name(&status, id)));
+                let environment = [
+                    ("BELAY_PATCH_HOST", member_name(&status, host)),
+                    ("BELAY_THIS_HOST", member_name(&status, status.node)),
+                    ("BELAY_CLUSTER", status.cluster.clone()),
+                ];
                 save_note(&(
                     order,
                     Some(format!("{} was interrupted, and may still be running; {JOURNAL}", order.task.word())),
@@ -190,7 +193,8 @@ mod tests {
             let install = Program::new("install", ANSWERS_WITHIN).args([&format!("-m{mode:o}"), "/dev/stdin"]);
             install.arg(folder.path().join(name)).input(format!("#!/bin/sh\n{text}\n")).run().unwrap();
         }
-        let environment = ["BELAY_PATCH_HOST", "BELAY_THIS_HOST"].map(|name| (name, "node2".to_owned()));
+        let environment =
+            ["BELAY_PATCH_HOST", "BELAY_THIS_HOST", "BELAY_CLUSTER"].map(|name| (name, "node2".to_owned()));
         let mut console = Console::silent(jiff::tz::TimeZone::UTC, Default::default);
         let mut step = |task| carry_out(task, &[folder.path().to_owned()], &environment, &mut console);
         assert!(step(PatchTask::Ready).unwrap_err().contains("update is not executable"));
