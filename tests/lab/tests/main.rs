@@ -15,6 +15,7 @@ mod fencing;
 mod from_git;
 mod hangs;
 mod host_health;
+mod host_settings;
 mod hosts;
 mod lab_network;
 mod manual;
@@ -29,6 +30,7 @@ mod release;
 mod services;
 mod standstill;
 mod two_hosts;
+mod vanished_target;
 mod watchdog;
 
 use std::process::ExitCode;
@@ -54,6 +56,8 @@ fn main() -> ExitCode {
         hangs::tests(),
         migrations::tests(),
         mixed_hardware::tests(),
+        host_settings::tests(),
+        vanished_target::tests(),
         manual::tests(),
         standstill::tests(),
         dead_bmc::tests(),

@@ -2,7 +2,7 @@
 //! shutdown. None of them may fence a host or kill a VM (S14 in ARCHITECTURE.md). Each scene prints for how long each
 //! VM had no process.
 
-mod checks;
+pub(crate) mod checks;
 mod configuration;
 mod corosync;
 mod definitions;
