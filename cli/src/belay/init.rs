@@ -3,7 +3,8 @@
 use crate::setup::certificates::authority::Authority;
 use crate::setup::certificates::given::AdminCertificates;
 use crate::setup::certificates::libvirt::Certificates;
-use crate::setup::host::{self, HostArgs, HostFacts, ask, edits};
+use crate::setup::host::{self, HostFacts, edits};
+use crate::setup::options::{HostArgs, ask};
 use crate::setup::services::{MemberFiles, prepare};
 use crate::setup::{begin, resume};
 use crate::shared::config::corosync::new_key;
@@ -33,7 +34,10 @@ Examples:
   belay init
   belay init --if-needed --yes --cluster alpha --no-bmc
   belay init --yes --cluster alpha --bmc 192.0.2.111 --bmc-user fence \\
-             --bmc-password-file /root/bmc")]
+             --bmc-password-file /root/bmc
+  belay init --fence-agent fence_apc \\
+             --fence-setting ipaddr=192.0.2.9 --fence-setting port=1 \\
+             --fence-setting login=fence --fence-setting passwd")]
 pub(super) struct Init {
     /// The cluster's name [default: the first part of the host's DNS domain, or "cluster"]
     #[arg(long, value_name = "NAME")]
@@ -115,6 +119,7 @@ mod tests {
             address: format!("192.0.2.1{number}"),
             second_address: Some(format!("198.51.100.1{number}")),
             bmc: Some(vec![("ipaddr".into(), format!("192.0.2.11{number}")), ("passwd".into(), "a\"b".into())]),
+            device: None,
         };
         let mut text = first_configuration("R&D", &host(1)).expect("a configuration");
         for number in 1..=3 {

@@ -342,9 +342,7 @@ fn replace(cluster: &Cluster, host: &HostFacts) -> Vec<Edit> {
     let mut edits = vec![address];
     edits.extend(host.second_address.clone().map(|second| Edit::AddAltname(host.name.clone(), second)));
     if let Some((device, method)) = host.fencing() {
-        if cluster.fence_devices.contains_key(&device.name) {
-            edits.push(Edit::RemoveFenceDevice(device.name.clone()));
-        }
+        edits.extend(host.replaced_devices(cluster).into_iter().map(Edit::RemoveFenceDevice));
         edits.extend([Edit::AddFenceDevice(device), Edit::AddMethod(host.name.clone(), method)]);
         // The new method was appended at the end. But the Ceph blocklist leaves a host running and must remain the last
         // resort, so move such methods behind the new one.

@@ -4,8 +4,9 @@ use crate::setup::certificates::given::{AdminCertificates, needed};
 use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::channel::{Channel, ChannelError};
 use crate::setup::code::Code;
-use crate::setup::host::{HostArgs, HostFacts, ask};
+use crate::setup::host::HostFacts;
 use crate::setup::join_request::{JoinRequest, PORT, Reply};
+use crate::setup::options::{HostArgs, ask};
 use crate::setup::services::{MemberFiles, prepare};
 use crate::setup::{begin, resume};
 use crate::shared::client::describe;
@@ -78,6 +79,13 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
         console.print_error(&format!("warning: {warning}"));
     }
     let cluster = valid("cluster.conf", &configuration)?;
+    if let Some((device, _)) = host.fencing().filter(|(device, _)| !cluster.fence_devices.contains_key(&device.name)) {
+        console.print_error(&format!(
+            "warning: this host has NO fence device, because the older Belay on {member} cannot set up {}. Add it with: \
+             belay fence-device add",
+            device.agent
+        ));
+    }
     if host.second_address.is_some() && !cluster.has_two_links() {
         console.print_error(
             "warning: corosync has only one link until each host has a second address. Add the missing <altname> with: \
@@ -180,7 +188,8 @@ fn connect(member: &str, port: u16) -> Result<TcpStream, Failure> {
     }
     let reason = last.map(|error| describe(&error)).unwrap_or_default();
     let text = format!(
-        "{member} does not answer on port {port} ({reason}). Run belay invite there, and open this port in its firewall"
+        "{member} does not answer on port {port} ({reason}). Run belay invite there. If that host has a firewall, \
+         run belay firewall open first, and give belay invite the option --from if this host is in another network"
     );
     Err(Failure::of(text))
 }

@@ -11,14 +11,17 @@
 //!     │ ── cluster.conf, key, authority ─────────► writes the files, starts corosync and belayd
 //! ```
 
+mod bmc;
 pub(crate) mod certificates;
 pub(crate) mod channel;
 pub(crate) mod code;
+mod fence_agent;
 pub(crate) mod files;
 pub(crate) mod host;
 pub(crate) mod join_request;
 mod libvirt;
 pub(crate) mod listener;
+pub(crate) mod options;
 pub(crate) mod pending_hosts;
 pub(crate) mod renewal;
 pub(crate) mod services;
@@ -35,6 +38,7 @@ use crate::shared::doctor;
 use crate::shared::paths::{self, cluster_conf};
 use belay_config::corosync::{is_example, is_ours};
 use belay_config::{Cluster, Validated};
+use options::HostArgs;
 use serde_json::json;
 use std::path::Path;
 
@@ -46,7 +50,7 @@ use std::path::Path;
 pub(crate) fn resume(
     socket: &Path,
     if_needed: bool,
-    options: &host::HostArgs,
+    options: &HostArgs,
     objection: impl Fn(&Cluster) -> Option<String>,
     console: &mut Console,
 ) -> Result<bool, Failure> {
@@ -115,7 +119,7 @@ fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
 /// Starts this host as a member, and says what is missing and what comes next.
 pub(crate) fn begin(
     cluster: &Cluster,
-    options: &host::HostArgs,
+    options: &HostArgs,
     socket: &Path,
     console: &mut Console,
 ) -> Result<u8, Failure> {

@@ -5,7 +5,7 @@
 //! therefore get neither a watchdog nor an extra question. The list of problems at the end of the command then reports
 //! the missing fallback.
 
-use super::host::HostArgs;
+use super::options::HostArgs;
 use crate::shared::config::change::{self, ActiveConfig};
 use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
 use crate::shared::console::{Console, Failure, confirmed};

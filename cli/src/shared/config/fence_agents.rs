@@ -25,7 +25,7 @@ pub(crate) fn ask(cluster: &Cluster) -> BTreeMap<String, FenceAgent> {
 }
 
 /// Like `ask`, for the agents with these names.
-pub(super) fn ask_named<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeMap<String, FenceAgent> {
+pub(crate) fn ask_named<'a>(names: impl IntoIterator<Item = &'a str>) -> BTreeMap<String, FenceAgent> {
     let names = names.into_iter().filter(|name| name.starts_with("fence_") && !name.contains('/'));
     let names: BTreeSet<String> = names.map(str::to_owned).collect();
     let (mut agents, mut installed) = (BTreeMap::new(), Vec::new());
