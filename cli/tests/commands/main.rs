@@ -34,6 +34,7 @@ mod secret_files;
 mod services;
 mod serving;
 mod setup;
+mod setup_fencing;
 mod shutdown;
 mod simulate;
 mod support;

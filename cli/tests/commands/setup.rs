@@ -21,13 +21,13 @@ ip link set lo up && ip address add 192.0.2.11/32 dev lo && ip address add 192.0
 umask 0
 "#;
 
-struct Host {
+pub(crate) struct Host {
     folder: tempfile::TempDir,
     name: &'static str,
 }
 
 impl Host {
-    fn new(name: &'static str) -> Self {
+    pub(crate) fn new(name: &'static str) -> Self {
         let host = Self { folder: tempfile::tempdir().unwrap(), name };
         for folder in ["etc/ssl", "bin", "tmp"] {
             fs::create_dir_all(host.path(folder)).unwrap();
@@ -43,11 +43,11 @@ impl Host {
         host
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    fn put(&self, name: &str, text: &str) {
+    pub(crate) fn put(&self, name: &str, text: &str) {
         let file = self.path("etc").join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
         fs::write(file, text).unwrap();
@@ -61,7 +61,7 @@ impl Host {
     }
 
     /// Runs a script on this host, with `belay` as a command.
-    fn run(&self, script: &str) -> CommandOutput {
+    pub(crate) fn run(&self, script: &str) -> CommandOutput {
         let belay = Path::new(env!("CARGO_BIN_EXE_belay")).parent().unwrap();
         let path = format!("{}:{}:{}", self.path("bin").display(), belay.display(), std::env::var("PATH").unwrap());
         let mut command = Command::new("timeout");
