@@ -6,7 +6,7 @@ use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::host::{self, HostFacts, edits};
 use crate::setup::options::{HostArgs, ask};
 use crate::setup::services::{MemberFiles, prepare};
-use crate::setup::{begin, resume};
+use crate::setup::{begin, firewall, resume};
 use crate::shared::config::corosync::new_key;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
@@ -35,7 +35,7 @@ Examples:
   belay init --if-needed --yes --cluster alpha --no-bmc
   belay init --yes --cluster alpha --bmc 192.0.2.111 --bmc-user fence \\
              --bmc-password-file /root/bmc
-  belay init --fence-agent fence_apc \\
+  belay init --open-firewall --fence-agent fence_apc \\
              --fence-setting ipaddr=192.0.2.9 --fence-setting port=1 \\
              --fence-setting login=fence --fence-setting passwd")]
 pub(super) struct Init {
@@ -67,6 +67,7 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
         None => ask("The cluster's name", Some(default_name()), silent, console)?,
     };
     let host = HostFacts::ask(&options.host, OUTSIDE, console)?;
+    let opens_firewall = firewall::offer(&options.host, console)?;
     let text = first_configuration(&name, &host)?;
     let cluster = valid("the new cluster.conf", &text)?;
     let key = new_key().map_err(|error| Failure::of(format!("cannot generate corosync's key: {error}")))?;
@@ -82,7 +83,7 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
         qemu_authority: Some(&qemu),
     };
     prepare(&membership, console)?;
-    begin(&cluster, &options.host, socket, console)?;
+    begin(&cluster, &options.host, opens_firewall, socket, console)?;
     if silent {
         console.print("To add a host:  belay invite\n")?;
     }

@@ -9,6 +9,7 @@ use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::certificates::qemu::QemuCertificates;
 use crate::setup::channel::Channel;
 use crate::setup::code::Code;
+use crate::setup::firewall::{self, network::Network};
 use crate::setup::host::{HostFacts, edits};
 use crate::setup::join_request::{JoinRequest, PORT, Reply};
 use crate::setup::listener::{Attempt, Listener};
@@ -74,11 +75,15 @@ pub(super) struct Invite {
     /// Exit when this many hosts have joined
     #[arg(long, value_name = "HOSTS")]
     hosts: Option<usize>,
+    /// After `belay firewall open`: the address or network to which the firewall opens the port [default: this host's
+    /// cluster network]
+    #[arg(long, value_name = "IP[/PREFIX]")]
+    from: Option<Network>,
 }
 
 impl Default for Invite {
     fn default() -> Self {
-        Self { span: Span::seconds(600), port: PORT, hosts: None }
+        Self { span: Span::seconds(600), port: PORT, hosts: None, from: None }
     }
 }
 
@@ -98,6 +103,7 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
     };
     let mut listener = listener.and_then(Listener::new).map_err(in_use)?;
     let address = own_address(socket, &status)?;
+    let _open_port = firewall::admit_new_hosts(options.port, options.from, &address, console);
     let span = options.span.min(VALID_MAX);
     if span < options.span {
         console.print_error(&format!("warning: a code is valid for {VALID_MAX} at most, not for {}", options.span));

@@ -8,7 +8,7 @@ use crate::setup::host::HostFacts;
 use crate::setup::join_request::{JoinRequest, PORT, Reply};
 use crate::setup::options::{HostArgs, ask};
 use crate::setup::services::{MemberFiles, prepare};
-use crate::setup::{begin, resume};
+use crate::setup::{begin, firewall, resume};
 use crate::shared::client::describe;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
@@ -67,6 +67,7 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
         return Ok(0);
     }
     let host = HostFacts::ask(&options.host, &options.member, console)?;
+    let opens_firewall = firewall::offer(&options.host, console)?;
     let given = Certificates::of_this_host().given(&host.address);
     let reply = send_join_request(options, &mut member, &host, given.as_ref(), console)?;
     let (configuration, corosync_key, authority, qemu_authority, warnings) = match reply {
@@ -108,7 +109,7 @@ pub(super) fn run(socket: &Path, options: &Join, console: &mut Console) -> Resul
         qemu_authority: qemu_authority.as_ref(),
     };
     prepare(&membership, console)?;
-    begin(&cluster, &options.host, socket, console)
+    begin(&cluster, &options.host, opens_firewall, socket, console)
 }
 
 /// Whether this name or address is that of a host of the cluster.

@@ -2,6 +2,7 @@
 //! cluster files aside.
 
 use crate::setup::certificates::libvirt::Certificates;
+use crate::setup::firewall;
 use crate::setup::services::{self, put_aside, refuse_migrations, systemctl};
 use crate::shared::config::change::{self, ActiveConfig, Change};
 use crate::shared::config::findings::cluster_of;
@@ -74,6 +75,7 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
     if Certificates::of_this_host().authority().is_some() {
         let _ = refuse_migrations();
     }
+    firewall::close_briefly(console)?;
     remove_hook_files(socket.parent().unwrap_or(Path::new("/")))
         .map_err(|error| Failure::cannot("let libvirt start the VMs again", &error))?;
     let aside = move_state(&state_dir()).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;

@@ -16,6 +16,7 @@ mod equivalents;
 mod events;
 mod fence;
 mod fence_device;
+mod firewall;
 mod help;
 mod import;
 mod init;
@@ -106,6 +107,8 @@ enum Command {
     Invite(invite::Invite),
     Join(join::Join),
     Leave(leave::Leave),
+    #[command(subcommand)]
+    Firewall(firewall::FirewallCommand),
     Renew(renew::Renew),
     Backup(backup::Backup),
     Restore(backup::Restore),
@@ -246,6 +249,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Invite(options) => invite::run(&socket, &options, console),
         Command::Join(options) => join::run(&socket, &options, console),
         Command::Leave(options) => leave::run(&socket, &options, console),
+        Command::Firewall(command) => firewall::run(&command, console),
         Command::Renew(options) => renew::run(&socket, &options, console),
         Command::Backup(options) => backup::save(&socket, &options, console),
         Command::Restore(options) => backup::restore(&socket, &options, console),

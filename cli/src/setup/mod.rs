@@ -17,6 +17,7 @@ pub(crate) mod channel;
 pub(crate) mod code;
 mod fence_agent;
 pub(crate) mod files;
+pub(crate) mod firewall;
 pub(crate) mod host;
 pub(crate) mod join_request;
 mod libvirt;
@@ -82,13 +83,17 @@ pub(crate) fn resume(
     // An enabled belayd means that the setup was completed. Only start the units, because restarting corosync would
     // disturb its other users, such as GFS2.
     if if_needed && services::systemctl(&["is-enabled", "--quiet", "belayd.service"]).is_ok() {
+        if options.open_firewall {
+            firewall::open_briefly(console)?;
+        }
         services::systemctl(&["start", "corosync.service", "belayd.service"])?;
         services::wait(socket, console)?;
         console.set_json_fields(json!({ "changed": true }));
         console.print(&format!("This host is in the cluster {}, and belayd is running again.\n", cluster.name))?;
         return Ok(true);
     }
-    begin(&cluster, options, socket, console).map(|_| true)
+    let opens_firewall = firewall::offer(options, console)?;
+    begin(&cluster, options, opens_firewall, socket, console).map(|_| true)
 }
 
 /// Returns the cluster whose files an earlier `init` or `join` wrote, or `None` on a new host. Fails if the daemon is
@@ -120,9 +125,13 @@ fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
 pub(crate) fn begin(
     cluster: &Cluster,
     options: &HostArgs,
+    opens_firewall: bool,
     socket: &Path,
     console: &mut Console,
 ) -> Result<u8, Failure> {
+    if opens_firewall {
+        firewall::open_briefly(console)?;
+    }
     services::start(cluster, socket, console)?;
     console.set_json_fields(json!({ "changed": true }));
     console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;

@@ -43,6 +43,9 @@ pub(crate) struct HostArgs {
     /// secret, use that or `passwd_from_file=FILE`
     #[arg(long = "fence-setting", value_name = "SETTING[=VALUE]", requires = "fence_agent")]
     pub(super) fence_settings: Vec<String>,
+    /// Open Belay's ports to the other hosts in firewalld or ufw, as `belay firewall open` does
+    #[arg(long)]
+    pub(super) open_firewall: bool,
     /// Once there are three hosts, arm their watchdogs as a fallback for a host that loses power together with its BMC
     /// [default with --second-address on all hosts]
     #[arg(long)]

@@ -166,7 +166,7 @@ pub(crate) fn systemctl(arguments: &[&str]) -> Result<(), Failure> {
     systemctl_output(arguments).map(drop)
 }
 
-fn systemctl_output(arguments: &[&str]) -> Result<String, Failure> {
+pub(super) fn systemctl_output(arguments: &[&str]) -> Result<String, Failure> {
     let failed = |reason: &str| Failure::of(format!("systemctl {}: {reason}", arguments.join(" ")));
     // Run in the foreground, because systemctl may prompt for a password.
     let ended = Program::new("systemctl", SYSTEMCTL_LIMIT).args(arguments).in_foreground().run();

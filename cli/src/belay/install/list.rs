@@ -56,6 +56,7 @@ const SCRIPTS: &[Embedded] = embed![
 
 /// Placeholders such as `@BINDIR@` in these files are filled in.
 const DATA: &[Embedded] = embed![
+    "systemd/belay-firewall.service.in" => "UNITDIR/",
     "systemd/belay-metrics@.service.in" => "UNITDIR/",
     "systemd/belay-notify.service.in" => "UNITDIR/",
     "systemd/belay-patch.service.in" => "UNITDIR/",
@@ -79,7 +80,9 @@ const DATA: &[Embedded] = embed![
     "packaging/monitoring/dashboard.json" => "SHAREDIR/belay/",
     "packaging/cluster.rng" => "SCHEMADIR/",
     "packaging/selinux/belay.cil" => "SELINUXDIR/",
+    "packaging/firewalld/belay-dlm.xml" => "FIREWALLDDIR/",
     "packaging/firewalld/belay-join.xml" => "FIREWALLDDIR/",
+    "packaging/firewalld/belay-kdump.xml" => "FIREWALLDDIR/",
     "packaging/firewalld/belay.xml" => "FIREWALLDDIR/",
     "packaging/completions/belay.bash" => "SHAREDIR/bash-completion/completions/belay",
     "packaging/completions/belay.fish" => "SHAREDIR/fish/vendor_completions.d/",

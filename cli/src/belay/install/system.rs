@@ -15,8 +15,9 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// The units to stop, in order. `belay-patch.service` is omitted, because it may be running the package manager.
-const UNITS: [&str; 7] = [
+const UNITS: [&str; 8] = [
     "belayd.service",
+    "belay-firewall.service",
     "belay-notify.service",
     "belay-renew.service",
     "belay-resources.socket",
@@ -85,7 +86,7 @@ pub(super) fn restart_daemons() -> Result<bool, Failure> {
     // systemd would keep `belayd` down for all that time, and the other hosts could fence this one.
     systemctl(&["try-restart", "belay-resources.service"])?;
     let was_running = is_active("belayd.service");
-    systemctl(&["try-restart", "belayd.service"])?;
+    systemctl(&["try-restart", "belayd.service", "belay-firewall.service"])?;
     Ok(was_running)
 }
 
