@@ -118,6 +118,7 @@ fn systemd_accepts_the_units() {
         unit
     };
     for name in [
+        "belay-firewall.service",
         "belay-notify.service",
         "belay-patch.service",
         "belay-renew.service",

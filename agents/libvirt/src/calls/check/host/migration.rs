@@ -71,9 +71,7 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
     }
     if is_blocked(name, PORT) {
         return finding(format!(
-            "VMs cannot migrate to {host}: a firewall blocks TCP port {PORT}. Run on {host}: firewall-cmd --permanent \
-             --zone=internal --add-source=NETWORK && firewall-cmd --permanent --zone=internal --add-service=belay && \
-             firewall-cmd --reload, or: ufw allow from NETWORK to any app Belay"
+            "VMs cannot migrate to {host}: a firewall blocks TCP port {PORT}. Run on {host}: belay firewall open"
         ));
     }
     None
