@@ -8,7 +8,15 @@ belay_bmc_address: ""
 belay_bmc_port: ""
 belay_bmc_user: ""
 belay_bmc_password: ""
+belay_bmc_protocol: ""
+belay_bmc_fingerprint: ""
+belay_bmc_system: ""
+belay_fence_agent: ""
+belay_fence_settings: {}
+belay_fence_secret: ""
+belay_fence_secret_name: passwd
 belay_fence_fallback: ""
+belay_firewall: false
 belay_vms: {}
 belay_config: ""
 belay_prune: false

@@ -3,6 +3,7 @@
     cmd: >-
       belay fence-device set "bmc-$(uname -n)" ipaddr={{ belay_bmc_address | quote }}
       {% if belay_bmc_port %}ipport={{ belay_bmc_port | quote }}{% endif %}
+      {% if belay_bmc_system %}systems_uri={{ belay_bmc_system | quote }}{% endif %}
       login={{ belay_bmc_user | quote }} passwd {{ belay_approval }} --json
     stdin: "{{ belay_bmc_password | string }}"
   register: belay_bmc
@@ -12,6 +13,17 @@
   # The cluster refuses the second of two changes that were made for the same version.
   throttle: 1
   when: belay_found.configured and belay_bmc_address | length > 0
+
+- name: Keep the settings of another fence device up to date
+  ansible.builtin.shell:
+    cmd: belay fence-device set "fence-$(uname -n)" {{ belay_fence_words | map('quote') | join(' ') }} {{ belay_approval }} --json
+    stdin: "{{ belay_fence_secret | string }}"
+  register: belay_device
+  changed_when: belay_device.rc == 0 and (belay_device.stdout | from_json).changed
+  check_mode: false
+  no_log: true
+  throttle: 1
+  when: belay_found.configured and belay_fence_agent | length > 0 and belay_fence_words | length > 0
 
 - name: Choose what fences a host that loses power with its BMC
   ansible.builtin.command: belay fence-device fallback {{ belay_fence_fallback | quote }} {{ belay_approval }} --json

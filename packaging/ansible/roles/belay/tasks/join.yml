@@ -6,7 +6,9 @@
         set -e
         ! systemctl is-active --quiet belay-invite || systemctl stop belay-invite
         rm -rf /run/belay-invite && mkdir -m 700 /run/belay-invite && cd /run/belay-invite
-        systemd-run --quiet --collect --same-dir --unit=belay-invite --setenv=BELAY_COMPAT=0.3 sh -c 'exec belay invite --hosts 1 --json >code 2>said'
+        systemd-run --quiet --collect --same-dir --unit=belay-invite --setenv=BELAY_COMPAT=0.3 sh -c 'exec belay invite --hosts 1 --json "$@" >code 2>said' \
+          sh {% if belay_firewall | bool and belay_address %}--from {{ belay_address | quote }}{% endif %}
+
         for _ in $(seq 600); do
           test ! -s code || exec cat code
           systemctl is-active --quiet belay-invite || break
@@ -24,7 +26,7 @@
         belay_invitation: "{{ belay_invite.stdout | from_json }}"
       ansible.builtin.shell:
         cmd: read -r code && BELAY_CODE=$code belay join {{ belay_invitation.address | quote }} {{ belay_host_options }}
-        stdin: "{{ belay_invitation.code }}\n{{ belay_bmc_password }}"
+        stdin: "{{ belay_invitation.code }}\n{{ belay_host_secret }}"
       changed_when: true
       no_log: true
   always:

@@ -14,6 +14,11 @@
         msg: belay_bmc_address has a port. Move it to belay_bmc_port.
       when: belay_bmc_address.count(':') == 1
 
+    - name: Refuse both a BMC and another fence agent
+      ansible.builtin.fail:
+        msg: Set either belay_bmc_address or belay_fence_agent. Add a second device to belay_config.
+      when: belay_bmc_address | length > 0 and belay_fence_agent | length > 0
+
     - name: Refuse a definition without a VM
       ansible.builtin.fail:
         msg: belay_vms has {{ belay_vm }}. Add <vm name="{{ belay_vm }}"/> to belay_config.
@@ -40,10 +45,18 @@
       changed_when: true
       when: ansible_check_mode and not belay_found.status
 
+    # The members must open their ports to the hosts that join below. Those get --open-firewall.
+    - name: Open the firewall of a host that has its files
+      ansible.builtin.command: belay firewall open {{ '--dry-run' if ansible_check_mode else '' }} --json
+      register: belay_opened
+      changed_when: belay_opened.rc == 0 and (belay_opened.stdout | from_json).changed
+      check_mode: false
+      when: belay_firewall | bool and belay_found.configured and (belay_found.installed or not ansible_check_mode)
+
     - name: Found the cluster, or start a host that has its files
       ansible.builtin.command:
         cmd: belay init --cluster {{ belay_cluster | quote }} {{ belay_host_options }}
-        stdin: "{{ belay_bmc_password | string }}"
+        stdin: "{{ belay_host_secret | string }}"
       register: belay_init
       changed_when: belay_init.rc == 0 and (belay_init.stdout | from_json).changed
       no_log: true
