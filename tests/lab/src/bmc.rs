@@ -1,9 +1,12 @@
 //! The hosts' BMCs: one `ipmi_sim` for each host, at the bridge's own address. The real `fence_ipmilan` talks to them.
+//! A scene can add a `sushy-emulator` for a host, to which the real `fence_redfish` talks.
 //!
 //! For each power request, `ipmi_sim` runs a chassis script, which forwards the request to the lab and prints the
 //! answer. The script must not start the host itself: the host would inherit `ipmi_sim`'s file descriptors, and
 //! `ipmi_sim` would wait until the host closes them.
 
+use crate::command::must;
+use crate::host::COMMAND_LIMIT;
 use crate::thread::{BASE, LabThread, LabThreadHandle};
 use anyhow::{Context, Result};
 use std::collections::BTreeMap;
@@ -11,6 +14,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,6 +22,9 @@ use std::time::{Duration, Instant};
 pub const USER: &str = "belay";
 /// The password of that user.
 pub const PASSWORD: &str = "lab-secret";
+
+/// Where `packaging/install-prerequisites` puts the Redfish emulator.
+const SUSHY: &str = "/usr/local/lib/belay-tests/sushy/bin/sushy-emulator";
 
 /// A request that a BMC received.
 #[derive(Clone, Debug)]
@@ -98,6 +105,29 @@ impl Bmcs {
         })
     }
 
+    /// Starts a Redfish BMC with a self-signed certificate for a host, and returns the certificate's fingerprint. It
+    /// does not wait until the BMC listens.
+    ///
+    /// # Errors
+    /// When `sushy-emulator` is missing or cannot be started.
+    pub fn add_redfish(&self, thread: &LabThread, address: &'static str, host: &str, port: u16) -> Result<String> {
+        anyhow::ensure!(std::fs::exists(SUSHY)?, "{SUSHY} is missing: run packaging/install-prerequisites servers");
+        let (host, lab_port) = (host.to_owned(), self.listener.local_addr()?.port());
+        thread.ask(move |machines| {
+            let folder = format!("{BASE}/{host}/redfish");
+            std::fs::create_dir_all(&folder)?;
+            let certify = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bmc -keyout key \
+                           -out certificate && openssl x509 -in certificate -noout -fingerprint -sha256 | cut -d= -f2";
+            let fingerprint = must(Command::new("sh").args(["-c", certify]).current_dir(&folder), COMMAND_LIMIT)?;
+            let values = format!("FOLDER, HOST, LAB_PORT = {folder:?}, {host:?}, {lab_port}\nUSER, PASSWORD = {USER:?}, {PASSWORD:?}\n");
+            let settings = format!("{folder}/settings.py");
+            std::fs::write(&settings, values + include_str!("redfish.py"))?;
+            let arguments = ["--config", &settings, "--interface", address, "--port", &port.to_string()];
+            machines.add_device(&format!("redfish of {host}"), SUSHY, &arguments, &format!("{folder}/log"))?;
+            Ok(fingerprint.trim().to_owned())
+        })
+    }
+
     /// Changes how a host's BMC switches it off; `None` for at once.
     pub fn set_habit(&self, host: &str, habit: Option<BmcFault>) {
         let mut habits = lock(&self.shared.habits);
@@ -129,6 +159,12 @@ pub fn device(host: &str) -> String {
 #[must_use]
 pub fn port(number: usize) -> u16 {
     623 + u16::try_from(number).unwrap_or(u16::MAX - 623)
+}
+
+/// The TCP port of the Redfish BMC of the host with this number. Nothing answers IPMI on that port.
+#[must_use]
+pub fn redfish_port(number: usize) -> u16 {
+    port(number).saturating_add(8000)
 }
 
 fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {

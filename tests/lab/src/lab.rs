@@ -130,6 +130,14 @@ impl Lab {
         self.bmcs.add(&self.thread, BMC_ADDRESS, &format!("{}.2", host.name), port)
     }
 
+    /// Gives a host a BMC that speaks Redfish, and returns the fingerprint of its certificate.
+    ///
+    /// # Errors
+    /// When `sushy-emulator` cannot be started.
+    pub fn add_redfish(&self, host: &Host) -> Result<String> {
+        self.bmcs.add_redfish(&self.thread, BMC_ADDRESS, &host.name, crate::bmc::redfish_port(host.number))
+    }
+
     /// Copies a file to the shared storage, which every host has as `/srv/vm`.
     ///
     /// # Errors

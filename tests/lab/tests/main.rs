@@ -26,6 +26,7 @@ mod ordinary_days;
 mod planned;
 mod real_cluster;
 mod real_guests;
+mod real_servers;
 mod release;
 mod services;
 mod standstill;
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
         console::tests(),
         real_cluster::tests(),
         new_user::tests(),
+        real_servers::tests(),
         from_git::tests(),
         hangs::tests(),
         migrations::tests(),

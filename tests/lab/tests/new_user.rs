@@ -73,7 +73,7 @@ impl Session {
         })
     }
 
-    fn hosts(&self) -> Result<[&Host; 3]> {
+    pub(crate) fn hosts(&self) -> Result<[&Host; 3]> {
         let [first, second, third] = self.lab.hosts() else { anyhow::bail!("this needs three hosts") };
         Ok([first, second, third])
     }
@@ -91,7 +91,7 @@ impl Session {
 }
 
 /// The command of the README that begins like this, with the address that the first host has here.
-fn from_readme(beginning: &str) -> Result<String> {
+pub(crate) fn from_readme(beginning: &str) -> Result<String> {
     let text = std::fs::read_to_string(lab::repository().join("README.md"))?;
     let line = text.lines().find(|line| line.starts_with(beginning));
     let command =
@@ -240,6 +240,11 @@ fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
 
 /// The lab's usual hosts, without the configuration that `init` and `join` have to make.
 pub(crate) fn on_this_system(names: &[&str]) -> Result<Session> {
+    Session::boot(unconfigured(names)?)
+}
+
+/// The same hosts while they are still off.
+pub(crate) fn unconfigured(names: &[&str]) -> Result<Lab> {
     let lab = with_packages(Lab::create_hosts(names)?)?;
     for host in lab.hosts() {
         lab.with_disk(&host.name, |root| {
@@ -254,7 +259,7 @@ pub(crate) fn on_this_system(names: &[&str]) -> Result<Session> {
             put(root, "etc/systemd/system/corosync.service.d/lab.conf", "[Service]\nRestrictRealtime=yes\n")
         })?;
     }
-    Session::boot(lab)
+    Ok(lab)
 }
 
 pub(crate) fn plain_system(name: &str) -> Result<System> {

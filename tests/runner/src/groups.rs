@@ -71,7 +71,11 @@ const ROTATING: &[Group] = &[
     with_hosts("daemons", &["tools"], &["daemon/", "faults/", "demo/", "fence-demo/", "system/"]),
     Group {
         reads_documents: true,
-        ..with_hosts("agents", &["tools", "pacemaker", "promtool"], &["libvirt/", "resources/", "cli/", "config/"])
+        ..with_hosts(
+            "agents",
+            &["tools", "pacemaker", "promtool", "servers"],
+            &["libvirt/", "resources/", "cli/", "config/"],
+        )
     },
     with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/"]),
     with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
@@ -100,8 +104,16 @@ const ROTATING: &[Group] = &[
         reads_documents: true,
         ..with_hosts(
             "set-up",
-            &["tools", "browser", "ansible"],
-            &["lab/new_user/", "lab/broken_join/", "lab/ansible/", "lab/manual/", "lab/console/", "console/"],
+            &["tools", "browser", "ansible", "servers"],
+            &[
+                "lab/new_user/",
+                "lab/broken_join/",
+                "lab/real_servers",
+                "lab/ansible/",
+                "lab/manual/",
+                "lab/console/",
+                "console/",
+            ],
         )
     },
     Group { reads_documents: true, ..with_hosts("from-git", &["tools"], &["lab/from_git/"]) },
