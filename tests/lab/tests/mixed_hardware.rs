@@ -37,7 +37,7 @@ fn suite(name: &'static str) -> Suite<Cluster> {
 fn ready(cluster: &Cluster) -> Result<()> {
     cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE)?;
     ["a", "fast", "tied", "large"].iter().for_each(|vm| cluster.watch.migrating(vm));
-    let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system"><placement reserve_percent="5"/>|"#;
+    let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system" reserve_percent="5"><placement />|"#;
     cluster.configure(cluster.host("h1")?, settings)
 }
 

@@ -16,7 +16,10 @@ use std::process::{Command, Stdio};
 pub(crate) fn tests() -> Vec<Trial> {
     let story = Suite::new("real_servers", story::boot)
         .after_each(|site, _| never_twice(&site.user))
-        .step("three hosts with Redfish and firewalld are set up by the manual, and run a guest", story::set_up)
+        .step(
+            "three hosts with Redfish, firewalld and one older CPU are set up by the manual, and run a guest",
+            story::set_up,
+        )
         .scene("the ports are open only to the other hosts, and other ports stay open", story::ports)
         .scene("all hosts are patched, and the guest keeps running", story::patch)
         .scene("a host hangs, is switched off over Redfish, and its guest runs elsewhere", story::lose_host)

@@ -1,6 +1,7 @@
-//! An administrator sets up three hosts at a terminal, patches them, and loses one.
+//! An administrator sets up three hosts at a terminal, one of them with an older CPU, patches them, and loses one.
 
 use super::{LIBVIRT, OTHER_PORT, host_reaches, only_members_are_admitted, ports_follow_their_use, stranger_reaches};
+use crate::mixed_hardware::CPU_OF_HOST;
 use crate::new_user::{PATIENCE, Session, code, from_readme, unconfigured};
 use anyhow::{Context, Result, ensure};
 use belay_lab::disk::{enable, put};
@@ -32,6 +33,7 @@ pub(super) fn boot() -> Result<Site> {
             put(root, "etc/apt/sources.list", "")
         })?;
     }
+    lab.age_cpu("node3")?;
     Ok(Site { user: Session::boot(lab)?, fingerprints })
 }
 
@@ -72,7 +74,8 @@ impl<'a> Terminal<'a> {
 pub(super) fn set_up(site: &Site) -> Result<()> {
     let [first, second, third] = site.user.hosts()?;
     first.must(&format!("firewall-cmd --zone={ZONE} --add-port={RUNTIME_PORT}/tcp"))?;
-    first.must(&format!("virsh -q define {}/web1.xml && virsh -q start web1", guest::SHARED))?;
+    let definition = format!("sed \"s|<features>|{CPU_OF_HOST}&|\" {}/web1.xml", guest::SHARED);
+    first.must(&format!("{definition} >/root/web1.xml && virsh -q define /root/web1.xml && virsh -q start web1"))?;
     let init = Terminal::run(first, &from_readme("belay init")?)?;
     init.answer("The cluster's name", "office")?;
     init.describe_host(site)?;
@@ -92,7 +95,8 @@ pub(super) fn set_up(site: &Site) -> Result<()> {
     eprintln!("{}", third.must("cat /root/screen")?);
     // Ctrl-C
     first.must(r"printf '\003' >/root/keys")?;
-    site.user.types(first, &from_readme("belay vm add ")?, &["y"])?;
+    let said = site.user.types(first, &from_readme("belay vm add ")?, &["y"])?;
+    ensure!(said.contains("the CPU of node3 lacks avx2") && said.contains("belay vm baseline web1"), "{said}");
     until("all hosts can run the VM", PATIENCE, || {
         first.run_within("belay vm check", PATIENCE).ok()?.ok().then_some(())
     })
@@ -130,6 +134,8 @@ pub(super) fn patch(site: &Site) -> Result<()> {
     ensure!(user.types(first, "belay patch --follow", &[])?.contains("Patched: "));
     ensure!(boot_ids()?.iter().all(|id| !before.contains(id)), "a host has not rebooted");
     assert_eq!((user.lab.boots("web1")?, user.lab.fenced()), (1, 0));
+    let events = first.must("belay events --service vm:web1 --last 100")?;
+    ensure!(events.contains("node2") && !events.contains("node3"), "the guest was on the older CPU: {events}");
     Ok(())
 }
 
