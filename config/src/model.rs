@@ -73,6 +73,9 @@ pub struct Cluster {
     pub failover_domains: BTreeMap<String, FailoverDomain>,
     /// `rm/@migration_uri`: the default for VMs that have no migration URI of their own.
     pub migration_uri: Option<String>,
+    /// `rm/@reserve_percent`: the share of a host's ordinary memory that is kept for the host itself. If it is
+    /// set, huge pages are a limit too.
+    pub reserve_percent: Option<u32>,
     /// `rm/placement`: limits and rules for all services.
     pub placement: Placement,
     /// `rm/vm` and `rm/service` by full name (`vm:web1`, `service:web`).

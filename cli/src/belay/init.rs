@@ -104,7 +104,7 @@ fn first_configuration(name: &str, host: &HostFacts) -> Result<String, Failure> 
     let empty = format!(
         "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
          <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
-         <rm migration_uri=\"{TLS_URI}\">\n    <placement reserve_percent=\"{RESERVE_PERCENT}\"/>\n  </rm>\n</cluster>\n"
+         <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\">\n  </rm>\n</cluster>\n"
     );
     edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
 }
@@ -128,6 +128,7 @@ mod tests {
             assert_eq!(reading.render(false), "", "{text}");
             let cluster = reading.cluster.expect("a cluster");
             assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
+            assert_eq!(cluster.reserve_percent, Some(5));
             text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
         }
     }

@@ -11,9 +11,6 @@ use std::net::Ipv4Addr;
 pub struct Placement {
     /// Whether VMs may need more memory or CPUs than their host has.
     pub overcommit: bool,
-    /// The share of a host's ordinary memory that is kept for the host itself, in percent. If it is set, huge pages are
-    /// a limit too.
-    pub reserve_percent: Option<u32>,
     /// The most virtual CPUs per logical CPU. `None` (the default) sets no limit.
     pub cpu_ratio: Option<u32>,
     /// The most VMs that a host starts at once.

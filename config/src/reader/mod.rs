@@ -189,7 +189,6 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     services::nested_mounts::check(&services, &failover_domains, &elements, findings);
     let (placement, places) = placement::read(&rm, &vms, findings);
     let (all_hosts_valid, hosts) = (members.complete(), members.nodes.len());
-    #[allow(clippy::needless_update, reason = "rows of `rm` can name more fields")]
     let mut cluster = Cluster {
         name,
         version,

@@ -208,6 +208,10 @@ rows! { Cluster {
     "disabled": Switch(Same);
     /// The default `migration_uri` for all VMs. `belay init` sets it to `qemu+tls://%s/system`.
     "migration_uri" new: Text;
+    /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
+    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](placement.md#huge-pages) a strict limit.
+    // It is not in `placement`, because scripts append that element to the file of `belay init`, and a second one is ignored.
+    "reserve_percent" new: Number(0, 90) => reserve_percent;
 } other fields {
     name, version, nodes, two_node, expected_votes, totem, qdevice, fence_daemon, fence_devices, failover_domains,
     migration_uri, placement, services, notifications, resources_have_passwords
@@ -235,9 +239,6 @@ rows! { const DOMAIN_NODE {
 rows! { Placement {
     /// Lets Belay place VMs on a host beyond its memory and beyond `cpu_ratio`.
     "overcommit" new: Switch(Same) => overcommit;
-    /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
-    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](placement.md#huge-pages) a strict limit.
-    "reserve_percent" new: Number(0, 90) => reserve_percent;
     /// The maximum number of vCPUs per CPU of a host. Without it, vCPUs are not limited, and only affect which host is the
     /// least loaded.
     "cpu_ratio" new: Number(1, 1000) => cpu_ratio;

@@ -46,7 +46,6 @@ fn limits_and_rules_reach_the_model_in_order() {
     let vms = |names: [&str; 2]| names.map(|name| ServiceName::vm(name).unwrap()).into();
     let expected = Placement {
         overcommit: true,
-        reserve_percent: None,
         shutdown_timeout_is_fixed: true,
         cpu_ratio: Some(2),
         max_starts: 3,

@@ -1,18 +1,21 @@
 //! Huge pages as pools of their own, and the memory that a host keeps for itself.
 
-use crate::cluster::vm;
+use crate::cluster::{conf, vm};
 use crate::storm::Storm;
 use belay_engine::what_if::{Survival, WhatIf};
+use belay_proto::entry::EntryPayload;
 use belay_proto::huge_pages::{HugeMemory, Pool, Pools};
 use belay_proto::{HostFacts, NodeId, Protocol, ServiceRequest, Size};
 
 /// Three hosts of 10,000 MiB. node1 has 8,000 of them in huge pages of 2 MiB, node2 has 4,000, and node3 has none.
 ///
 /// The VMs are disabled. Those whose names begin with `huge` need huge pages of the default size.
-fn cluster(protocol: Protocol, placement: &str, vms: &[(&str, u64)]) -> Storm {
+fn cluster(protocol: Protocol, reserve: &str, vms: &[(&str, u64)]) -> Storm {
     let line = |(name, mib): &(&str, u64)| format!("<vm name='{name}' memory='{mib}' autostart='0'/>");
-    let rm = format!("<placement {placement}/>{}", vms.iter().map(line).collect::<String>());
+    let rm: String = vms.iter().map(line).collect();
+    let text = conf(3, "", &rm).replace("<rm>", &format!("<rm {reserve}>")).replace("version='1'", "version='2'");
     let mut storm = Storm::new(1, 3, protocol, |_| rm);
+    storm.apply(NodeId(1), EntryPayload::Config { text });
     (storm.memory_mib, storm.checks_every) = (|_| 10_000, 1);
     storm.hardware = |id, facts: &mut HostFacts| {
         let reserved_mib = [8000, 4000, 0][usize::try_from(id.0).unwrap() - 1];
@@ -68,14 +71,14 @@ fn without_a_reserve_the_pools_rank_the_hosts_and_each_vm_that_fitted_before_the
 
 #[test]
 fn the_check_of_failover_capacity_counts_the_pools_with_and_without_a_reserve() {
-    for placement in ["", "reserve_percent='5'"] {
-        let mut storm = cluster(Protocol::NEWEST, placement, &[("huge", 5000), ("a", 6500)]);
+    for reserve in ["", "reserve_percent='5'"] {
+        let mut storm = cluster(Protocol::NEWEST, reserve, &[("huge", 5000), ("a", 6500)]);
         assert_eq!((start(&mut storm, "huge"), start(&mut storm, "a")), (Ok(1), Ok(3)));
         let what_if = WhatIf::of(storm.state.clone()).unwrap();
         let stranded = |host| {
             let loss = Survival::before(&what_if).play(&what_if, &[NodeId(host)].into()).unwrap();
             Vec::from_iter(loss.without_a_place.into_keys())
         };
-        assert_eq!([1, 2, 3].map(stranded), [vec![vm("huge")], vec![], vec![vm("a")]], "{placement}");
+        assert_eq!([1, 2, 3].map(stranded), [vec![vm("huge")], vec![], vec![vm("a")]], "{reserve}");
     }
 }
