@@ -4,7 +4,8 @@
 //!
 //! * Without `systems_uri`, it switches the last system that the BMC lists. So that setting is always stored.
 //! * It either verifies the certificate against the host's trusted authorities, or not at all (`ssl_insecure`). It
-//!   cannot pin a certificate, so a fingerprint protects only the setup, and is not stored.
+//!   cannot pin a certificate. So a fingerprint keeps the password from a wrong address, but not from an attacker who
+//!   can intercept the connections, and it is not stored.
 
 use super::login::Login;
 use crate::setup::fence_agent::OwnDevice;

@@ -43,7 +43,16 @@ pub(super) fn difference(openings: &BTreeSet<Opening>) -> Result<Difference, Str
             wanted.extend(openings.iter().filter(is_here).map(rich_rule).map(rule));
         }
     }
-    Ok(Difference::between(&present, &wanted))
+    Ok(changes(&present, &wanted))
+}
+
+/// A rule that is still wanted stays in its zone. While a link is down, the route to its source points to another
+/// interface, and without the rule the ports would be closed when the link returns.
+fn changes(present: &BTreeSet<Rule>, wanted: &BTreeSet<Rule>) -> Difference {
+    let (mut found, texts) =
+        (Difference::between(present, wanted), BTreeSet::from_iter(wanted.iter().map(|it| &it.text)));
+    found.surplus.retain(|rule| !texts.contains(&rule.text));
+    found
 }
 
 pub(super) fn change(difference: &Difference) -> Result<(), String> {
@@ -84,14 +93,17 @@ fn zones(listing: &str) -> Vec<Zone> {
 /// The zones that may handle packets from this source: that of the interface, and those that have claimed the source.
 ///
 /// A zone that selects by IP set or MAC address may have claimed it too. It gets the rule in any case, which opens
-/// nothing to other sources, because the rule names its own.
+/// nothing to other sources, because the rule names its own. The network of an invitation may contain addresses that an
+/// administrator has put into `drop` or `block`, and those stay shut out.
 fn zones_of(source: Network, interface: Option<&str>, zones: &[Zone], default: &str) -> BTreeSet<String> {
     let matches = |name: &String| {
         interface.is_some_and(|it| name.strip_suffix(['+', '*']).map_or(name == it, |start| it.starts_with(start)))
     };
     let of_interface = zones.iter().find(|zone| zone.interfaces.iter().any(matches)).map_or(default, |zone| &zone.name);
     let may_claim = |claim: &String| claim.parse().ok().is_none_or(|network| source.overlaps(network));
-    let claiming = zones.iter().filter(|zone| zone.sources.iter().any(may_claim));
+    let stays_closed =
+        |zone: &Zone| source != Network::single(source.address) && matches!(&*zone.name, "drop" | "block");
+    let claiming = zones.iter().filter(|zone| !stays_closed(zone) && zone.sources.iter().any(may_claim));
     claiming.map(|zone| zone.name.clone()).chain([of_interface.to_owned()]).collect()
 }
 
@@ -106,19 +118,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_rule_stays_in_its_zone_while_the_route_to_its_source_points_elsewhere() {
+        let rule = |zone: &str, text: &str| Rule { place: vec![zone.to_owned()], text: text.to_owned() };
+        let found =
+            changes(&[rule("work", "member"), rule("work", "former")].into(), &[rule("public", "member")].into());
+        assert_eq!((found.missing, found.surplus), (vec![rule("public", "member")], vec![rule("work", "former")]));
+    }
+
+    #[test]
     fn a_rule_goes_into_the_zones_that_already_handle_its_source() {
         let zones = zones(
-            "internal (active)\n  interfaces: \n  sources: 192.0.2.0/28\n\npublic (default, active)\n  interfaces: eno1\n  \
+            "drop\n  sources: 192.0.2.66\n\ninternal (active)\n  interfaces: \n  sources: 192.0.2.0/28\n\npublic (default, active)\n  interfaces: eno1\n  \
              sources: \n  rich rules: \n\trule family=\"ipv4\" source address=\"192.0.2.9\" accept\n\t\
              rule priority=\"5405\" family=\"ipv4\"\n\nwork (active)\n  interfaces: br0 bond+\n  sources: \n",
         );
-        assert_eq!(Vec::from_iter(zones.iter().map(|zone| zone.own_rules.len())), [0, 1, 0]);
+        assert_eq!(Vec::from_iter(zones.iter().map(|zone| zone.own_rules.len())), [0, 0, 1, 0]);
         for (source, interface, expected) in [
             ("192.0.2.99", Some("br0"), "work"),
             ("192.0.2.99", Some("bond1"), "work"),
             ("192.0.2.99", Some("eno2"), "public"),
             ("192.0.2.99", None, "public"),
             ("192.0.2.2", Some("br0"), "internal work"),
+            ("192.0.2.0/24", Some("br0"), "internal work"),
         ] {
             assert_eq!(
                 Vec::from_iter(zones_of(source.parse().unwrap(), interface, &zones, "public")).join(" "),

@@ -17,9 +17,11 @@ mod ufw;
 use super::options::{HostArgs, ask};
 use super::services::{systemctl, systemctl_output};
 use crate::shared::config::findings;
+use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
-use crate::shared::paths::cluster_conf;
+use crate::shared::paths::{cluster_conf, default_socket};
+use belay_system::addresses_in_time;
 use network::Network;
 use nix::fcntl::Flock;
 use ports::Opening;
@@ -66,9 +68,10 @@ impl Firewall {
                 Self::Ufw => ufw::difference(&wanted.openings),
             };
             let mut found = found.map_err(Failure::of)?;
-            // The rules of a host whose name does not resolve right now would look like those of a former member.
+            // The rules of a host whose name does not resolve right now would look like those of a former member. A rule
+            // for a whole network is left over from an invitation, so it can always be removed.
             if !wanted.unresolved.is_empty() {
-                found.surplus.clear();
+                found.surplus.retain(Rule::is_for_network);
             }
             Ok(found)
         };
@@ -106,7 +109,7 @@ impl Firewall {
 struct Wanted {
     openings: BTreeSet<Opening>,
     /// The names of hosts for which there is no address.
-    unresolved: Vec<String>,
+    unresolved: BTreeSet<String>,
 }
 
 impl Wanted {
@@ -115,11 +118,21 @@ impl Wanted {
         if !file.exists() {
             return Err(Failure::of("this host is in no cluster. Run belay init or belay join with --open-firewall"));
         }
-        let cluster = findings::valid(&file.display().to_string(), &findings::read(&file)?)?;
-        let (mut openings, unresolved) =
-            ports::of_cluster(&cluster, &host_name(), Path::new(DLM_CONF).exists(), belay_system::addresses_in_time);
-        openings.extend(locks::invitations());
-        Ok(Self { openings, unresolved })
+        // The file may be a draft that an administrator has not applied yet, and that must not shut out a member. So
+        // the active configuration counts too, if the daemon runs.
+        let valid = |text: String| findings::valid(&file.display().to_string(), &text);
+        let clusters = match (findings::read(&file).and_then(valid), text_in_force(&default_socket()).and_then(valid)) {
+            (Err(failure), Err(_)) => return Err(failure),
+            (written, active) => [written, active],
+        };
+        let (mut wanted, uses_dlm) = (Self::default(), Path::new(DLM_CONF).exists());
+        for cluster in clusters.iter().flatten() {
+            let (openings, unresolved) = ports::of_cluster(cluster, &host_name(), uses_dlm, addresses_in_time);
+            wanted.openings.extend(openings);
+            wanted.unresolved.extend(unresolved);
+        }
+        wanted.openings.extend(locks::invitations());
+        Ok(wanted)
     }
 }
 
@@ -147,7 +160,7 @@ fn update(
     if wanted.unresolved.is_empty() {
         return Ok(changed);
     }
-    let names = wanted.unresolved.join(", ");
+    let names = Vec::from_iter(wanted.unresolved).join(", ");
     Err(Failure::of(format!(
         "no ports were opened to {names}, for which this host finds no address. Check DNS and /etc/hosts"
     )))

@@ -15,6 +15,13 @@ pub(super) struct Rule {
     pub(super) text: String,
 }
 
+impl Rule {
+    /// Whether its source is a network. Both syntaxes have a slash nowhere else.
+    pub(super) fn is_for_network(&self) -> bool {
+        self.text.contains('/')
+    }
+}
+
 /// How Belay's rules in a firewall differ from the wanted ones.
 #[derive(Debug, Default)]
 pub(super) struct Difference {

@@ -19,11 +19,12 @@ fn compare(listing: &str, openings: &BTreeSet<Opening>) -> Difference {
     let rule = |text: String| Rule { place: Vec::new(), text };
     let (mark, mut present, mut of_others) = (format!(" comment '{COMMENT}'"), BTreeSet::new(), BTreeSet::new());
     for line in listing.lines().filter_map(|line| line.strip_prefix("ufw ")) {
-        if let Some(own) = line.strip_suffix(&mark) {
-            present.insert(rule(own.to_owned()));
-        } else if let Some((_, packets)) = line.split(" comment '").next().and_then(|it| it.split_once(" from ")) {
+        let (text, _comment) = line.split_once(" comment '").unwrap_or((line, ""));
+        if line.ends_with(&mark) {
+            present.insert(rule(text.to_owned()));
+        } else if let Some((_, packets)) = text.split_once(" from ") {
             // A rule that is limited to an interface or to forwarding matches other packets.
-            let is_general = !line.starts_with("route ") && !line.contains(" in on ") && !line.contains(" out ");
+            let is_general = !text.starts_with("route ") && !text.contains(" in on ") && !text.contains(" out ");
             of_others.extend(is_general.then_some(packets));
         }
     }
@@ -51,7 +52,7 @@ mod tests {
     #[test]
     fn an_administrators_rules_are_neither_replaced_nor_removed() {
         let listing = "Added user rules (see 'ufw status' for running firewall):\nufw allow 22/tcp\n\
-                       ufw deny from 192.0.2.2 to any port 1 proto tcp comment 'mine'\n\
+                       ufw deny from 192.0.2.2 to any port 1 proto tcp comment 'keep it out for now'\n\
                        ufw allow in on eno2 from 192.0.2.2 to any port 2 proto tcp\n\
                        ufw allow from 192.0.2.2 to any port 3 proto tcp comment 'belay'\n\
                        ufw allow from 192.0.2.3 to any port 3 proto tcp comment 'belay'\n";

@@ -19,6 +19,13 @@
         msg: Set either belay_bmc_address or belay_fence_agent. Add a second device to belay_config.
       when: belay_bmc_address | length > 0 and belay_fence_agent | length > 0
 
+    - name: Refuse a secret among the settings of a fence device
+      ansible.builtin.fail:
+        msg: >-
+          belay_fence_settings has a secret, which all users of a host could read in the list of processes.
+          Move it to belay_fence_secret, or name a file on the host as NAME_from_file.
+      when: belay_fence_settings | select('search', 'passw|secret|token') | reject('search', '_(file|script)$') | list | length > 0
+
     - name: Refuse a definition without a VM
       ansible.builtin.fail:
         msg: belay_vms has {{ belay_vm }}. Add <vm name="{{ belay_vm }}"/> to belay_config.
