@@ -101,6 +101,8 @@ table! {
         TransientDisk => "it has a transient disk",
         /// AMD SEV or another form of `<launchSecurity>`.
         EncryptedMemory => "its memory is encrypted (launchSecurity)",
+        /// All Hyper-V enlightenments that its host has.
+        HypervPassthrough => "it has <hyperv mode='passthrough'>",
         /// A directory of the host.
         SharedDirectory => "it shares a directory with its host, which needs virtiofs with a recent libvirt and virtiofsd",
         /// A vGPU, or another mediated or vDPA device.
@@ -183,7 +185,8 @@ pub struct BalanceMove {
 
 crate::since! {
     enum Unmigratable {
-        V0_4: HostDevice, InvariantTsc, SharedMemory, TransientDisk, EncryptedMemory, SharedDirectory, MediatedDevice;
+        V0_4: HostDevice, InvariantTsc, SharedMemory, TransientDisk, EncryptedMemory, HypervPassthrough,
+            SharedDirectory, MediatedDevice;
     }
     struct MigrationLink { V0_4: mbit, carries_corosync; }
     enum ForeignJob { V0_4: Backup, Dump, Snapshot, BlockJob, Other; }

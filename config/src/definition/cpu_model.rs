@@ -5,7 +5,6 @@ use crate::edit::{escaped, replaced};
 use crate::limits::parse_xml;
 use belay_proto::cpu::Cpu;
 use roxmltree::Node;
-use std::collections::BTreeSet;
 
 /// The `<cpu>` that a guest with `host-model` gets, from libvirt's domain capabilities. It lists only the differences
 /// from its model. `None` if the hypervisor cannot tell.
@@ -27,19 +26,17 @@ pub fn cpu_with_features(expanded: &str) -> Option<Cpu> {
     Some(Cpu::new(&text(child(cpu, "model")?), vendor.as_deref(), features.filter_map(|it| it.attribute("name"))))
 }
 
-/// A `<cpu>` for a host, from which the libvirt of the host `local` can compute a baseline.
+/// The `<cpu>` elements whose baseline is the best of libvirt's models for exactly the features of `common`.
 ///
-/// It mentions only the features of `local`, whose libvirt may not know the others. They cannot be part of the baseline
-/// anyway. A feature that the host lacks is disabled explicitly, because its model may include it.
+/// The hosts' own models would not do. The local libvirt may not know them, and they can include features that no host
+/// has, as Ice Lake includes `mpx` in libvirt 9.0. So the features are added to the two oldest models, which have no
+/// others in common. There are two, because libvirt keeps a model's name if all inputs have it.
 #[must_use]
-pub fn cpu_xml(host: &Cpu, local: &Cpu) -> String {
-    let offered: BTreeSet<&str> = host.features().collect();
-    let features = local.features().map(|name| {
-        let policy = if offered.contains(name) { "require" } else { "disable" };
-        format!("<feature policy=\"{policy}\" name=\"{}\"/>", escaped(name))
-    });
-    let vendor = host.vendor.iter().map(|vendor| format!("<vendor>{}</vendor>", escaped(vendor)));
-    format!("<cpu><model>{}</model>{}</cpu>", escaped(&host.model), vendor.chain(features).collect::<String>())
+pub fn baseline_input(common: &Cpu) -> String {
+    let vendor = common.vendor.iter().map(|vendor| format!("<vendor>{}</vendor>", escaped(vendor)));
+    let features = common.features().map(|name| format!("<feature policy=\"require\" name=\"{}\"/>", escaped(name)));
+    let content: String = vendor.chain(features).collect();
+    ["486", "pentium"].map(|model| format!("<cpu><model>{model}</model>{content}</cpu>")).concat()
 }
 
 /// Whether the guest gets all CPU features of the host on which it starts.
@@ -52,8 +49,8 @@ pub fn has_cpu_of_host(definition: &str) -> bool {
 
 /// The definition with the model and the features of the `<cpu>` in `model`. `None` if either is not XML.
 ///
-/// The guest keeps its topology and its NUMA nodes, and the features that the definition disables. It loses the settings
-/// that pass a property of the host's CPU through, which libvirt accepts only without a named model.
+/// The guest keeps its topology and its NUMA nodes, and the features that the definition disables. It loses a cache
+/// that is passed through, which libvirt accepts only without a named model.
 #[must_use]
 pub fn with_cpu_model(definition: &str, model: &str) -> Option<String> {
     let (document, new) = (parse_xml(definition).ok()?, parse_xml(model).ok()?);
@@ -62,7 +59,8 @@ pub fn with_cpu_model(definition: &str, model: &str) -> Option<String> {
     let is_kept = |node: &Node<'_, '_>| match node.tag_name().name() {
         "model" | "vendor" => false,
         "feature" => node.attribute("policy") == Some("disable"),
-        _ => node.attribute("mode") != Some("passthrough"),
+        "cache" => node.attribute("mode") != Some("passthrough"),
+        _ => true,
     };
     let kept: Vec<_> = own.iter().flat_map(Node::children).filter(is_kept).collect();
     let is_new = |node: &Node<'_, '_>| match node.tag_name().name() {
@@ -104,15 +102,15 @@ mod tests {
     }
 
     #[test]
-    fn a_new_model_keeps_the_topology_and_drops_what_depends_on_the_host() {
-        let definition = "<domain><name>a</name><cpu mode='host-passthrough' migratable='on'><topology cores='2'/>\
+    fn a_new_model_keeps_other_settings_and_drops_what_depends_on_the_host() {
+        let definition = "<domain><name>a</name><cpu mode='host-passthrough' migratable='on'><maxphysaddr mode='passthrough'/>\
             <cache mode='passthrough'/><feature policy='disable' name='vmx'/></cpu></domain>";
         let changed = with_cpu_model(definition, BASELINE).unwrap();
         assert!(has_cpu_of_host(definition) && !has_cpu_of_host(&changed));
         assert_eq!(
             changed.lines().map(str::trim).collect::<String>(),
             "<domain><name>a</name><cpu mode='custom' match='exact'><model>Haswell</model><vendor>Intel</vendor>\
-             <feature policy='disable' name='hle'/><topology cores='2'/><feature policy='disable' name='vmx'/></cpu></domain>"
+             <feature policy='disable' name='hle'/><maxphysaddr mode='passthrough'/><feature policy='disable' name='vmx'/></cpu></domain>"
         );
         assert!(
             with_cpu_model("<domain><name>a</name></domain>", BASELINE).unwrap().contains("<model>Haswell</model>")

@@ -7,6 +7,9 @@ use super::{bytes_of, child, children, mib};
 use belay_proto::huge_pages::{HugeMemory, PageSize};
 use roxmltree::Node;
 
+/// QEMU gives a guest at most this many NUMA nodes. The limit also bounds the time that a huge definition can cost.
+const MOST_CELLS: u32 = 128;
+
 pub(super) fn needed(domain: Node<'_, '_>, memory_mib: u64) -> HugeMemory {
     let Some(backing) = child(domain, "memoryBacking").and_then(|it| child(it, "hugepages")) else {
         return HugeMemory::default();
@@ -17,7 +20,7 @@ pub(super) fn needed(domain: Node<'_, '_>, memory_mib: u64) -> HugeMemory {
     }
     let numa = child(domain, "cpu").and_then(|cpu| child(cpu, "numa"));
     let (mut needed, mut rest_mib) = (HugeMemory::default(), memory_mib);
-    for (position, cell) in (0..).zip(numa.into_iter().flat_map(|numa| children(numa, "cell"))) {
+    for (position, cell) in (0..MOST_CELLS).zip(numa.into_iter().flat_map(|numa| children(numa, "cell"))) {
         let id = cell.attribute("id").and_then(|id| id.trim().parse().ok()).unwrap_or(position);
         if let Some(page) = pages().find(|page| page.attribute("nodeset").is_some_and(|set| contains(set, id))) {
             let cell_mib = cell.attribute("memory").and_then(|it| bytes_of(cell, it)).map_or(0, mib).min(rest_mib);

@@ -16,7 +16,9 @@ pub fn unmigratable(running: &str) -> Option<Unmigratable> {
     let devices = child(domain, "devices").into_iter().flat_map(|devices| devices.children()).filter_map(of_device);
     let tsc = has_unstable_invtsc(domain).then_some(Unmigratable::InvariantTsc);
     let encryption = child(domain, "launchSecurity").map(|_| Unmigratable::EncryptedMemory);
-    devices.chain(tsc).chain(encryption).min_by_key(|why| !why.is_certain())
+    let hyperv_mode = child(domain, "features").and_then(|features| attribute_of(features, "hyperv", "mode"));
+    let hyperv = (hyperv_mode == Some("passthrough")).then_some(Unmigratable::HypervPassthrough);
+    devices.chain(tsc).chain(encryption).chain(hyperv).min_by_key(|why| !why.is_certain())
 }
 
 fn of_device(device: Node<'_, '_>) -> Option<Unmigratable> {
@@ -39,7 +41,8 @@ fn has_unstable_invtsc(domain: Node<'_, '_>) -> bool {
         all.into_iter().find(|node| node.attribute("name") == Some(name))
     };
     let is_on = |feature: Node<'_, '_>| !matches!(feature.attribute("policy"), Some("disable" | "forbid"));
-    named("cpu", "feature", "invtsc").is_some_and(is_on)
+    // With `migratable='off'`, the guest gets the host's `invtsc` unless it is disabled.
+    named("cpu", "feature", "invtsc").map_or(attribute_of(domain, "cpu", "migratable") == Some("off"), is_on)
         && named("clock", "timer", "tsc").is_none_or(|timer| !timer.has_attribute("frequency"))
 }
 
@@ -64,6 +67,8 @@ mod tests {
             (invtsc, "", Some(InvariantTsc)),
             (&with_frequency, "", None),
             ("<cpu><feature policy='disable' name='invtsc'/></cpu>", "", None),
+            ("<cpu mode='host-passthrough' migratable='off'/>", "", Some(InvariantTsc)),
+            ("<features><hyperv mode='passthrough'/></features>", "", Some(HypervPassthrough)),
             ("<launchSecurity type='sev'/>", "", Some(EncryptedMemory)),
         ];
         for (other, devices, expected) in cases {

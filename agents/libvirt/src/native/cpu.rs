@@ -4,8 +4,8 @@ use std::ffi::{CStr, CString};
 use std::ptr::null;
 use virt::connect::Connect;
 
-/// Completes a `<cpu>` with all features of its model, and leaves out those that cannot migrate or that this hypervisor
-/// lacks. `hypervisor` is `kvm` or `qemu`. `None` if libvirt cannot do that, as on most other architectures than x86.
+/// Completes a `<cpu>` with all features of its model, and leaves out those that cannot migrate.
+/// `hypervisor` is `kvm` or `qemu`. `None` if libvirt cannot do that, as on most other architectures than x86.
 pub(crate) fn expanded_cpu(connect: &Connect, hypervisor: &str, cpu: &str) -> Option<String> {
     let (hypervisor, cpu) = (CString::new(hypervisor).ok()?, CString::new(cpu).ok()?);
     let mut cpus = [cpu.as_ptr()];

@@ -73,7 +73,7 @@ pub(super) fn run(
     if outcome == Outcome::Applied {
         console.print(&notes)?;
         service_check::tell_after_add(socket, &new, console);
-        baseline::warn(socket, &texts, console);
+        baseline::warn(socket, &texts, on_shared_storage, console);
     }
     Ok(outcome)
 }

@@ -8,9 +8,10 @@ use crate::shared::client::status_at;
 use crate::shared::config::change;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
-use belay_config::definition::{cpu_xml, has_cpu_of_host, with_cpu_model};
+use belay_config::definition::{baseline_input, has_cpu_of_host, with_cpu_model};
 use belay_engine::state::State;
 use belay_proto::ServiceName;
+use belay_proto::cpu::Cpu;
 use belay_proto::text::{several, word};
 use std::path::Path;
 
@@ -50,25 +51,25 @@ fn baseline(socket: &Path, vm: Option<&ServiceName>) -> Result<String, Failure> 
              with a restricted failover domain (belay domain add --help), and then repeat this command for it",
         ));
     }
-    let all: String = cpus.iter().map(|(_, cpu)| cpu_xml(cpu, local)).collect();
-    virsh_here(&["hypervisor-cpu-baseline", "/dev/stdin", "--migratable"], all)
+    let common = cpus.iter().fold(Cpu::clone(local), |common, (_, cpu)| common.limited_to(cpu));
+    virsh_here(&["hypervisor-cpu-baseline", "/dev/stdin", "--migratable"], baseline_input(&common))
         .map(|xml| format!("{}\n", xml.trim_end()))
 }
 
 /// Warns of each new VM whose guest takes the CPU of its host, if that differs from host to host.
-pub(super) fn warn(socket: &Path, added: &[(ServiceName, String)], console: &mut Console) {
+pub(super) fn warn(socket: &Path, added: &[(ServiceName, String)], are_files: bool, console: &mut Console) {
     let affected: Vec<_> = added.iter().filter(|(_, definition)| has_cpu_of_host(definition)).collect();
     // The VMs have been added, so a failure to get the state must not fail the command.
     let Some(state) = (!affected.is_empty()).then(|| simulation::copy(socket).ok()).flatten() else { return };
     for (vm, _) in affected {
         let Some(difference) = difference(&state, vm) else { continue };
         let name = word(vm.name());
-        let advice = if state.definition(vm).is_some_and(|definition| definition.text.is_some()) {
+        let advice = if are_files {
+            "To get a <cpu> that all hosts have, for its definition file, run: belay vm baseline".to_owned()
+        } else {
             format!(
                 "To give it the best CPU that all hosts have, from its next start on, run: belay vm baseline {name}"
             )
-        } else {
-            "To get a <cpu> that all hosts have, for its definition file, run: belay vm baseline".to_owned()
         };
         console.print_error(&format!(
             "warning: {name} gets the CPU of the host on which it starts, and the hosts differ: {difference}. Once it \
