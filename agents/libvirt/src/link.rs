@@ -85,6 +85,11 @@ impl Connection {
     pub(crate) fn connect(&self) -> &Connect {
         &self.connect
     }
+
+    /// The same, for a thread that may outlive the call.
+    pub(crate) fn shared(&self) -> &Arc<Connect> {
+        &self.connect
+    }
 }
 
 pub(crate) struct ConnectionManager {
@@ -269,7 +274,7 @@ impl ConnectionManager {
             }
         };
         let connection = Arc::new(connection);
-        self.hardware.report_all(&connection);
+        self.hardware.report_all(&connection.connect);
         let defined = connection.connect().list_all_domains(virt_sys::VIR_CONNECT_LIST_DOMAINS_PERSISTENT);
         let defined: Vec<String> = defined.unwrap_or_default().iter().filter_map(|domain| domain.name().ok()).collect();
         let mut state = lock(&self.state);

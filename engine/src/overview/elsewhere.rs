@@ -64,7 +64,7 @@ impl<'a> Overview<'a> {
             let companions: Vec<PlacementRequest<'_>> = group.filter_map(wanted).collect();
             let may_start = it.policy.depend.as_ref().is_none_or(|other| !stranded.contains(&other));
             let candidates = input.evaluate_hosts(it, &companions, &self.penalties(it.name));
-            let place = best(&candidates).filter(|_| may_start).ok_or(candidates);
+            let place = if may_start { best(&candidates) } else { None }.ok_or(candidates);
             match place {
                 Ok(host) => input.add(it.name, Some(it.policy), it.size, host),
                 Err(_) => stranded.push(it.name),

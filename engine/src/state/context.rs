@@ -89,7 +89,7 @@ impl Context {
 
     /// The share of each host's ordinary memory that is kept for the host itself, if one is configured.
     pub(crate) fn reserve_percent(&self) -> Option<u32> {
-        self.cluster()?.reserve_percent.filter(|_| self.has(FeatureGate::HardwareCounts))
+        if self.has(FeatureGate::HardwareCounts) { self.cluster()?.reserve_percent } else { None }
     }
 
     /// Whether automatic load balancing is enabled.

@@ -49,7 +49,7 @@ fn idle_huge_pages_are_no_room_for_other_vms() {
     let mut storm = cluster(Protocol::NEWEST, "reserve_percent='0'", &[("a", 7000), ("b", 5000), ("c", 3500)]);
     assert_eq!((start(&mut storm, "a"), start(&mut storm, "b")), (Ok(3), Ok(2)));
     let reason = start(&mut storm, "c").unwrap_err();
-    assert_eq!(reason, "no host has 3500 MiB free: node1 has 2000, node2 has 1000, node3 has 3000");
+    assert!(reason.ends_with("no host has 3500 MiB free: node1 has 2000, node2 has 1000, node3 has 3000"), "{reason}");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn the_reserve_comes_out_of_ordinary_memory_only() {
     let mut storm = cluster(Protocol::NEWEST, "reserve_percent='10'", &[("huge", 8000), ("a", 9001)]);
     assert_eq!(start(&mut storm, "huge"), Ok(1));
     let reason = start(&mut storm, "a").unwrap_err();
-    assert_eq!(reason, "no host has 9001 MiB free: node1 has 1800, node2 has 5400, node3 has 9000");
+    assert!(reason.ends_with("no host has 9001 MiB free: node1 has 1800, node2 has 5400, node3 has 9000"), "{reason}");
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(crate) fn findings(pools: &Pools, needed: HugeMemory) -> Vec<Finding> {
         (needs > has).then(|| {
             let text = format!(
                 "the VM needs {needs} MiB in huge pages of {size}, but the host has {has} MiB: reserve more with \
-                 hugepagesz= and hugepages= on the kernel's command line, or remove <hugepages> from the VM"
+                 default_hugepagesz= and hugepages= on the kernel's command line, or remove <hugepages> from the VM"
             );
             Finding::new(FindingKind::HugePages, text)
         })

@@ -11,7 +11,6 @@
 pub(crate) mod cpu;
 pub(crate) mod huge_pages;
 
-use crate::link::Connection;
 use crate::log::log;
 use crate::output::Output;
 use crate::threads::{lock, spawn};
@@ -21,6 +20,7 @@ use belay_proto::cpu::Cpu;
 use belay_proto::migration::MigrationLink;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
+use virt::connect::Connect;
 
 /// How long a new connection waits for the CPU. libvirt answers from its cache at once, unless it has to probe QEMU.
 const CPU_WITHIN: Duration = Duration::from_secs(1);
@@ -39,8 +39,8 @@ impl Hardware {
     }
 
     /// Reports everything, for a new connection.
-    pub(crate) fn report_all(self: &Arc<Self>, connection: &Arc<Connection>) {
-        let info = match connection.connect().node_info() {
+    pub(crate) fn report_all(self: &Arc<Self>, connection: &Arc<Connect>) {
+        let info = match connection.node_info() {
             Ok(info) => info,
             Err(error) => return log!("warning: cannot read the size of this host from libvirt: {}", error.message()),
         };
@@ -57,10 +57,10 @@ impl Hardware {
     }
 
     /// Reads the CPU on another thread, and reports it if it has changed. The channel gets it too.
-    pub(crate) fn read_cpu(self: &Arc<Self>, connection: &Arc<Connection>) -> mpsc::Receiver<Option<Arc<Cpu>>> {
+    pub(crate) fn read_cpu(self: &Arc<Self>, connection: &Arc<Connect>) -> mpsc::Receiver<Option<Arc<Cpu>>> {
         let (this, connection, (done, answer)) = (Arc::clone(self), Arc::clone(connection), mpsc::channel());
         spawn("cpu", move || {
-            let cpu = cpu::of_host(connection.connect()).map(Arc::new);
+            let cpu = cpu::of_host(&connection).map(Arc::new);
             let _ = done.send(cpu.clone());
             this.change(|facts| (facts.cpu, facts.cpu_is_pending) = (cpu.or(facts.cpu.take()), false));
         });

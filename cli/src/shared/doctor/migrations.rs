@@ -36,8 +36,10 @@ pub(super) fn of_cpus(state: &State, results: &ChecksReply) -> Vec<Problem> {
 pub(super) fn of_reboots(state: &State) -> Vec<Problem> {
     let problem = |host| {
         let (forecast, allowed) = state.reboot_forecast(host);
-        let estimate = estimate(&forecast).filter(|_| forecast.time() > Some(allowed))?;
-        let name = state.node_name(host);
+        if forecast.time()? <= allowed {
+            return None;
+        }
+        let (estimate, name) = (estimate(&forecast)?, state.node_name(host));
         let text = format!(
             "its migrations take {estimate}, but a reboot allows {} and then shuts the remaining guests down. Use a \
              faster migration network, or drain the host before each reboot with: belay maintenance {}",

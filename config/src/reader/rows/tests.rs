@@ -65,7 +65,8 @@ fn a_documented_default_changes_nothing() {
     let plain = with("", "").cluster;
     let defaults: Vec<_> = rows().filter_map(|(rule, row)| Some((rule, row, pages::default(row)?))).collect();
     assert!(defaults.len() > 25, "{}", defaults.len());
-    for (rule, row, default) in defaults {
+    // A `shutdown_timeout` that is written down is never extended, whatever its value.
+    for (rule, row, default) in defaults.into_iter().filter(|(_, row, _)| row.name != "shutdown_timeout") {
         let setting = format!("{}='{default}'", row.name);
         assert!(with(rule.name, &setting).cluster == plain, "<{} {setting}>", rule.name);
     }

@@ -13,7 +13,9 @@ pub(super) fn news(assigned: &Assigned, stored: &AssignedDefinition, domain: &Do
     if !runs_here(assigned) {
         return None;
     }
-    if let Some(model) = domain.cpu.as_ref().filter(|_| known.wants_cpu_model) {
+    if known.wants_cpu_model
+        && let Some(model) = &domain.cpu
+    {
         return Some(Observation::CpuModel(model.clone()));
     }
     let why = unmigratable(running);

@@ -295,7 +295,7 @@ impl Membership {
     /// A migration from this host has made progress. If the host is shutting down, its deadlines count from now.
     pub(super) fn extend_shutdown(&mut self, context: &Context, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.shuts_down())
-            && context.time.since(record.leaves_since()) >= SMALLEST_EXTENSION
+            && record.leaves_since() + SMALLEST_EXTENSION <= context.time
         {
             let passed = context.time.since(record.shutdown_began.unwrap_or(record.since));
             record.shutdown_extension = passed.min(context.longest_shutdown_extension()).max(record.shutdown_extension);

@@ -46,7 +46,7 @@ pub(super) fn findings(link: &Arc<ConnectionManager>, others: &[OtherHost]) -> V
 /// of a rolling update must not end before the cluster knows that.
 fn report_hardware(link: &ConnectionManager, others: &[OtherHost]) {
     link.hardware.read_huge_pages();
-    let cpu = link.connection(CPU_WITHIN).map(|connection| link.hardware.read_cpu(&connection));
+    let cpu = link.connection(CPU_WITHIN).map(|connection| link.hardware.read_cpu(connection.shared()));
     // Each lookup of a name can take seconds, and the other hosts are usually all in one network.
     link.hardware.note_link(others.first().and_then(migration_link));
     let _ = cpu.map(|cpu| cpu.recv_timeout(CPU_WITHIN));
