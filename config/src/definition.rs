@@ -30,7 +30,7 @@ use std::fmt;
 pub use ceph::CephMonitors;
 pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
-pub use cpu_model::{baseline_input, cpu_with_features, has_cpu_of_host, host_model, with_cpu_model};
+pub use cpu_model::{cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
 };

@@ -5,6 +5,7 @@ use crate::edit::{escaped, replaced};
 use crate::limits::parse_xml;
 use belay_proto::cpu::Cpu;
 use roxmltree::Node;
+use std::collections::BTreeSet;
 
 /// The `<cpu>` that a guest with `host-model` gets, from libvirt's domain capabilities. It lists only the differences
 /// from its model. `None` if the hypervisor cannot tell.
@@ -26,17 +27,19 @@ pub fn cpu_with_features(expanded: &str) -> Option<Cpu> {
     Some(Cpu::new(&text(child(cpu, "model")?), vendor.as_deref(), features.filter_map(|it| it.attribute("name"))))
 }
 
-/// The `<cpu>` elements whose baseline is the best of libvirt's models for exactly the features of `common`.
+/// A `<cpu>` with this model for a host, from which libvirt can compute a baseline.
 ///
-/// The hosts' own models would not do. The local libvirt may not know them, and they can include features that no host
-/// has, as Ice Lake includes `mpx` in libvirt 9.0. So the features are added to the two oldest models, which have no
-/// others in common. There are two, because libvirt keeps a model's name if all inputs have it.
+/// It mentions only the `known` features, because that libvirt may be older than the host's. A feature that the host
+/// lacks is disabled explicitly, because the model may include it.
 #[must_use]
-pub fn baseline_input(common: &Cpu) -> String {
-    let vendor = common.vendor.iter().map(|vendor| format!("<vendor>{}</vendor>", escaped(vendor)));
-    let features = common.features().map(|name| format!("<feature policy=\"require\" name=\"{}\"/>", escaped(name)));
-    let content: String = vendor.chain(features).collect();
-    ["486", "pentium"].map(|model| format!("<cpu><model>{model}</model>{content}</cpu>")).concat()
+pub fn cpu_xml(host: &Cpu, model: &str, known: &BTreeSet<&str>) -> String {
+    let offered: BTreeSet<&str> = host.features().collect();
+    let features = known.iter().map(|name| {
+        let policy = if offered.contains(name) { "require" } else { "disable" };
+        format!("<feature policy=\"{policy}\" name=\"{}\"/>", escaped(name))
+    });
+    let vendor = host.vendor.iter().map(|vendor| format!("<vendor>{}</vendor>", escaped(vendor)));
+    format!("<cpu><model>{}</model>{}</cpu>", escaped(model), vendor.chain(features).collect::<String>())
 }
 
 /// Whether the guest gets all CPU features of the host on which it starts.
@@ -99,6 +102,14 @@ mod tests {
         let model = host_model(&capabilities("<mode name='host-model'> <model>EPYC</model> </mode>"));
         assert_eq!(model.as_deref(), Some("<cpu><model>EPYC</model></cpu>"));
         assert_eq!(host_model(&capabilities("<mode name='host-model' supported='no'/>")), None);
+    }
+
+    #[test]
+    fn a_host_is_described_by_the_features_that_the_local_libvirt_knows() {
+        assert_eq!(
+            cpu_xml(&Cpu::new("Icelake-v6", None, ["avx2", "newer"]), "Icelake", &["avx2", "mpx"].into()),
+            r#"<cpu><model>Icelake</model><feature policy="require" name="avx2"/><feature policy="disable" name="mpx"/></cpu>"#
+        );
     }
 
     #[test]

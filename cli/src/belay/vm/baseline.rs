@@ -8,11 +8,12 @@ use crate::shared::client::status_at;
 use crate::shared::config::change;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
-use belay_config::definition::{baseline_input, has_cpu_of_host, with_cpu_model};
+use belay_config::definition::{cpu_with_features, cpu_xml, has_cpu_of_host, with_cpu_model};
 use belay_engine::state::State;
 use belay_proto::ServiceName;
 use belay_proto::cpu::Cpu;
 use belay_proto::text::{several, word};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Prints the `<cpu>` element of the baseline.
@@ -51,9 +52,22 @@ fn baseline(socket: &Path, vm: Option<&ServiceName>) -> Result<String, Failure> 
              with a restricted failover domain (belay domain add --help), and then repeat this command for it",
         ));
     }
-    let common = cpus.iter().fold(Cpu::clone(local), |common, (_, cpu)| common.limited_to(cpu));
-    virsh_here(&["hypervisor-cpu-baseline", "/dev/stdin", "--migratable"], baseline_input(&common))
-        .map(|xml| format!("{}\n", xml.trim_end()))
+    // This libvirt may not know the model of a host with a newer one. The features decide, so its own model will do.
+    compute(&Vec::from_iter(cpus.iter().map(|(_, cpu)| (*cpu, &*cpu.model))), local)
+        .or_else(|_| compute(&Vec::from_iter(cpus.iter().map(|(_, cpu)| (*cpu, &*local.model))), local))
+}
+
+/// The baseline of these CPUs, each described as a model with differences.
+///
+/// The models can include a feature that none of the hosts has, as Ice Lake includes `mpx` in libvirt 9.0. A first run
+/// reveals the names of such features, so that the second one can disable them.
+fn compute(cpus: &[(&Cpu, &str)], local: &Cpu) -> Result<String, Failure> {
+    let run = |known: &BTreeSet<&str>, options: &[&str]| {
+        let all = cpus.iter().map(|(cpu, model)| cpu_xml(cpu, model, known)).collect();
+        virsh_here(&[&["hypervisor-cpu-baseline", "/dev/stdin", "--migratable"], options].concat(), all)
+    };
+    let first = cpu_with_features(&run(&local.features().collect(), &["--features"])?).unwrap_or_default();
+    run(&local.features().chain(first.features()).collect(), &[]).map(|xml| format!("{}\n", xml.trim_end()))
 }
 
 /// Warns of each new VM whose guest takes the CPU of its host, if that differs from host to host.
