@@ -185,5 +185,5 @@ export interface Why {
   screenshot?: Screenshot;
   service: Service;
   chain: HistoryEvent[];
-  hosts: { node: number; obstacle: string; lacks: string | null; preferred?: boolean | null }[];
+  hosts: { node: number; obstacle: string; lacks: string | null; preferred?: boolean | null; cpu_mismatch?: string | null }[];
 }

@@ -62,7 +62,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
       {why && (
         <Card title="Where it can run">
           <Table label="Where it can run" head={["Host", "Can it run there?", ""]}>
-            {why.hosts.map(({ node, obstacle, lacks, preferred }) => {
+            {why.hosts.map(({ node, obstacle, lacks, preferred, cpu_mismatch }) => {
               const host = cluster.nameOf(node);
               const here = node === service.owner;
               const runs = servingOf(service) === "yes";
@@ -78,6 +78,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
                       <Label tone={obstacle ? "warning" : lacks ? "info" : "neutral"}>{obstacle || lacks || "yes"}</Label>
                     )}
                     {preferred && <p class="note">its failover domain prefers this host</p>}
+                    {cpu_mismatch && <p class="note">it cannot migrate there: {cpu_mismatch}</p>}
                   </Cell>
                   <Cell label="">
                     {!here && !obstacle && service.state === "started" && (

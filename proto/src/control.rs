@@ -443,6 +443,9 @@ pub struct HostVerdict {
     /// Whether the service's failover domain prefers this host to its current one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub preferred: bool,
+    /// Why the running guest could only restart there, and not migrate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_mismatch: Option<String>,
 }
 
 /// The reply to `Checks`: whether the VMs can run on each host, as the hosts last found out.

@@ -131,7 +131,8 @@ fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Res
         if !loss.quorate {
             let _ = writeln!(out, "without {names}: the other hosts have no quorum, and nothing is recovered");
         } else if loss.without_a_place.is_empty() {
-            let _ = writeln!(out, "without {names}: every service has a host");
+            let which = if survival.already.is_empty() { "every" } else { "every other" };
+            let _ = writeln!(out, "without {names}: {which} service has a host");
         } else {
             for (name, reason) in &loss.without_a_place {
                 let _ = writeln!(out, "without {names}: {name} has no host: {reason}");

@@ -126,8 +126,13 @@ fn why_keeps_the_loss_of_a_host_before_many_attempts_to_fence_it() {
 fn a_chain_of_causes_is_indented() {
     let mut script = Script::new(alpha());
     script.events = history();
-    let verdict =
-        |id, obstacle: &str| HostVerdict { node: NodeId(id), obstacle: obstacle.into(), lacks: None, preferred: false };
+    let verdict = |id, obstacle: &str| HostVerdict {
+        node: NodeId(id),
+        obstacle: obstacle.into(),
+        lacks: None,
+        preferred: false,
+        cpu_mismatch: None,
+    };
     script.hosts = vec![verdict(1, ""), verdict(2, ""), verdict(3, "node3.example.com is not online")];
     snapshot("belay_why", script.clone(), "belay why vm:guest1");
     snapshot("belay_why_unknown", script, "belay why nosuch");

@@ -40,6 +40,7 @@ impl<'a> Overview<'a> {
                 obstacle: describe_obstacle(host),
                 lacks: lacks(&host),
                 preferred: preferred(host),
+                cpu_mismatch: self.cpu_mismatch(name, record, host.node),
             })
             .collect()
     }

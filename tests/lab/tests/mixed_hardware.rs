@@ -59,6 +59,7 @@ fn cpus(cluster: &Cluster) -> Result<()> {
     says(host, "belay vm add fast --yes", 0, &["the CPU of h3 lacks avx2", "run: belay vm baseline fast"])?;
     comes_to_say(host, "clustat -s vm:fast", "started")?;
     says(host, "belay migrate fast --to h3", 249, &["the CPU of h3 lacks avx2"])?;
+    says(host, "belay why fast", 0, &["it could restart here, but not migrate: the CPU of h3 lacks avx2"])?;
     says(host, "belay doctor", 3, &["fast: the CPU of h3 lacks avx2", "run: belay vm baseline fast"])?;
 
     // The guest `a` has QEMU's default model, which the old host can provide.

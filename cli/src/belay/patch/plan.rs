@@ -125,8 +125,8 @@ impl Plan {
         }
         let text = format!(
             "belay: cannot start the rolling update:\n  {}\n\
-             Protect an unmanaged VM with belay vm add, or shut it down. Unfreeze a frozen one. With --restart-vms, \
-             Belay shuts down those that cannot move.",
+             With --restart-vms, Belay shuts down the VMs that cannot move. If a VM is unmanaged, protect it with \
+             belay vm add, or shut it down. If it is frozen, unfreeze it.",
             self.blockers.join("\n  ")
         );
         Err(Failure::new(Code::Depend.exit_status(), text))

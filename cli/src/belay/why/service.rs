@@ -108,10 +108,11 @@ fn places(reply: &WhyReply, status: &Status) -> String {
                 Serving::Yes => "it runs here".to_owned(),
                 _ => format!("it is {} here", predicate(&reply.service)),
             },
-            "" => match &host.lacks {
-                Some(lacks) => format!("only as a last resort: {lacks}"),
-                None if host.preferred => "it could run here, and its failover domain prefers that".to_owned(),
-                None => "it could run here".to_owned(),
+            "" => match (&host.lacks, &host.cpu_mismatch) {
+                (Some(lacks), _) => format!("only as a last resort: {lacks}"),
+                (None, Some(mismatch)) => format!("it could restart here, but not migrate: {mismatch}"),
+                (None, None) if host.preferred => "it could run here, and its failover domain prefers that".to_owned(),
+                (None, None) => "it could run here".to_owned(),
             },
             obstacle => format!("no: {obstacle}"),
         };

@@ -374,8 +374,14 @@ pub(crate) fn apply_quietly(socket: &Path, file: &Path, text: &str, console: &mu
 
 /// Applies a change without asking for confirmation, and prints only errors.
 pub(crate) fn apply_change_quietly(socket: &Path, change: Change, console: &mut Console) -> Result<(), Failure> {
-    match console.quietly(|console| apply_change(socket, change, Approval::GIVEN, console))? {
-        Outcome::Invalid => Err(Failure::of("the configuration has an error; see it with: belay check")),
-        _ => Ok(()),
+    let text = change.text.clone();
+    if console.quietly(|console| apply_change(socket, change, Approval::GIVEN, console))? != Outcome::Invalid {
+        return Ok(());
     }
+    // The refused text is in no file that the administrator could check, so name the error here.
+    let mut reading = belay_config::read("cluster.conf", &text);
+    reading.check_fencing(&text, None);
+    findings::refuse_new_mistakes(&mut reading, socket);
+    let cause = reading.refusal().map(|error| format!(": {error}")).unwrap_or_default();
+    Err(Failure::of(format!("the changed configuration would have an error{cause}")))
 }

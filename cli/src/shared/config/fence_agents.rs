@@ -86,10 +86,21 @@ fn ask_for_power(agent: &str, arguments: &[(String, String)], within: Duration) 
         Some(0) => Ok(true),
         // Exit status 2 means "off", but some agents also use it for bad arguments, and then print "Failed:".
         Some(2) if !output.stderr.contains("Failed:") => Ok(false),
-        _ => {
-            let said = output.stderr;
-            let last = said.lines().rev().find(|line| !line.trim().is_empty());
-            Err(last.unwrap_or("it gives no reason").trim().to_owned())
-        }
+        _ => Err(cause_in(&output.stderr).to_owned()),
+    }
+}
+
+/// The last line that explains a failure. The agents' library ends many messages with a hint at its help.
+fn cause_in(said: &str) -> &str {
+    let mut lines = said.lines().map(str::trim).rev();
+    lines.find(|line| !line.is_empty() && !line.ends_with("Please use '-h' for usage")).unwrap_or("it gives no reason")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_cause_of_a_failure_is_not_the_hint_at_the_help() {
+        let said = "ERROR: Unable to get PowerState\n\nERROR: Please use '-h' for usage\n\n";
+        assert_eq!(super::cause_in(said), "ERROR: Unable to get PowerState");
     }
 }

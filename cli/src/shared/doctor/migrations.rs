@@ -23,7 +23,8 @@ pub(super) fn of_cpus(state: &State, results: &ChecksReply) -> Vec<Problem> {
     }
     let problem = |(mismatches, vms): (Vec<String>, Vec<String>)| {
         let text = format!(
-            "{}, so the guest cannot migrate there, only restart. Give it a CPU that all hosts have, and restart it",
+            "{}, so the guest cannot migrate there, only restart. It needs a CPU that all hosts have, which takes \
+             effect with: belay restart",
             several(&mismatches)
         );
         let fix = command(&format!("belay vm baseline {NAME}"), &vms);

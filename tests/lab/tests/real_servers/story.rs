@@ -1,10 +1,11 @@
 //! An administrator sets up three hosts at a terminal, one of them with an older CPU, patches them, and loses one.
 
 use super::{LIBVIRT, OTHER_PORT, host_reaches, only_members_are_admitted, ports_follow_their_use, stranger_reaches};
+use crate::migrations::says;
 use crate::mixed_hardware::CPU_OF_HOST;
 use crate::new_user::{PATIENCE, Session, code, from_readme, unconfigured};
 use anyhow::{Context, Result, ensure};
-use belay_lab::disk::{enable, put};
+use belay_lab::disk::{self, enable, put};
 use belay_lab::{Host, bmc, guest, lab, until};
 use std::time::Duration;
 
@@ -43,7 +44,7 @@ struct Terminal<'a>(&'a Host);
 impl<'a> Terminal<'a> {
     fn run(host: &'a Host, command: &str) -> Result<Self> {
         host.must(&format!(
-            "mkfifo /root/keys && systemd-run --quiet --unit=terminal \
+            "rm -f /root/keys /root/screen && mkfifo /root/keys && systemd-run --quiet \
              sh -c \"exec script -qfec '{command}' /root/screen 0<>/root/keys >/dev/null\""
         ))?;
         Ok(Self(host))
@@ -168,4 +169,19 @@ pub(super) fn leave(site: &Site) -> Result<()> {
     ensure!(host_reaches(first, second, LIBVIRT)? && host_reaches(third, first, OTHER_PORT)?);
     ensure!(!host_reaches(first, third, LIBVIRT)?, "the former member still admits the cluster");
     third.must("! grep -r 5405 /etc/firewalld/zones/*.xml && ! systemctl is-active belay-firewall").map(drop)
+}
+
+/// The host that has left joins again, but its administrator types the address of the first host's BMC.
+pub(super) fn wrong_bmc(site: &Site) -> Result<()> {
+    let [first, _, third] = site.user.hosts()?;
+    Terminal::run(first, "belay invite")?;
+    let (code, _) = until("the first host shows a code", PATIENCE, || code(first, &[]))?;
+    let (member, port) = (disk::address(first.number), bmc::redfish_port(first.number));
+    let options = format!("--bmc-user {} --bmc-fingerprint {}", bmc::USER, site.fingerprints[first.number]);
+    let join = format!(
+        "echo {} | BELAY_CODE={code} belay join {member} --yes --bmc {}:{port} --bmc-password-file /dev/stdin {options}",
+        bmc::PASSWORD,
+        lab::BMC_ADDRESS
+    );
+    says(third, &join, 1, &["would have an error", "bmc-node1"])
 }

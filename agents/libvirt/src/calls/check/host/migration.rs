@@ -49,8 +49,14 @@ fn problem(own: Option<&str>, host: &str, target: &MigrationTarget) -> Option<Fi
     let said = match answer {
         Ok(said) => said,
         Err(why) => {
+            // firewalld rejects a connection with this error. The other host is a member, so it does have a route.
+            let hint = if why.contains("No route to host") {
+                format!("If a firewall is active, run on {host}: belay firewall open. Then try")
+            } else {
+                "Try".to_owned()
+            };
             return finding(format!(
-                "VMs cannot migrate to {host}: {why}. Try it with: virsh --connect {} hostname",
+                "VMs cannot migrate to {host}: {why}. {hint} it with: virsh --connect {} hostname",
                 word(uri)
             ));
         }
