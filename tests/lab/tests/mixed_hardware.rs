@@ -136,6 +136,11 @@ fn long_reboot(cluster: &Cluster) -> Result<()> {
     cluster.configure(host, r#"s|shutdown_timeout="300"||"#)?;
     says(host, "! belay doctor | grep 'a reboot allows'", 0, &[])?;
 
+    // With parallel connections, QEMU sends about 5 MiB/s in spite of a lower limit. So the link must really be slow.
+    host.must(
+        "tc qdisc add dev host0 root handle 1: htb && tc class add dev host0 parent 1: classid 1:1 htb rate 8mbit && \
+         tc filter add dev host0 parent 1: protocol ip u32 match ip dport 49152 0xffc0 flowid 1:1",
+    )?;
     host.must("systemctl reboot")?;
     comes_to_say(other, "belay status", "while its migrations make progress")?;
     let has_left = || {
@@ -147,5 +152,6 @@ fn long_reboot(cluster: &Cluster) -> Result<()> {
     let (_, took) = until("the guest has left", PATIENCE * 2, has_left)?;
     eprintln!("   the migration took {took:.0?} after the first extension");
     ensure!(cluster.lab.boots("large")? == 1, "the guest was restarted");
+    ensure!(took > Duration::from_secs(360), "the migration was too quick to outlast logind's delay");
     host.wait_booted(PATIENCE).map(drop).context("the host does not return")
 }
