@@ -132,16 +132,13 @@ pub(super) fn agent_output(Overview { context, membership, .. }: Overview<'_>, n
         .collect()
 }
 
-/// The fence devices that members cannot use.
+/// The fence devices that members cannot use. The alarm stays beside `host-not-fenced`, although that names the devices
+/// too: an alert that selects it must not clear while the device is still failing.
 pub(super) fn device_alarms(fencing: &Fencing, overview: Overview<'_>) -> impl Iterator<Item = Alarm> {
     let mut members: BTreeMap<(NodeId, &str, String), Vec<String>> = BTreeMap::new();
     for (id, record) in overview.membership.iter().filter(|(_, record)| record.in_view()) {
         let report = record.devices.iter();
         for problem in report.flat_map(|r| r.problems.iter().filter(|problem| is_real_problem(overview, problem))) {
-            // The alarm about a host that is not fenced names its devices.
-            if is_not_fenced(fencing, problem.node) {
-                continue;
-            }
             let reason = faults::describe_problem(overview.context, problem);
             let alike = members.entry((problem.node, &problem.device, reason)).or_default();
             alike.push(overview.context.node_name(id));

@@ -67,7 +67,7 @@ fn a_lost_host_with_a_dead_bmc_is_one_critical_alarm_before_all_others() {
     bmc_is_silent(&mut cluster);
     let alarms = cluster.pass(3600).state.alarms();
     let rated: Vec<_> = alarms.iter().map(|alarm| (alarm.name.as_str(), alarm.critical)).collect();
-    assert_eq!(rated, [("host-not-fenced", true), ("services-locked", false)]);
+    assert_eq!(rated, [("host-not-fenced", true), ("fence-device-fails", false), ("services-locked", false)]);
     assert_eq!(
         alarms[0].text,
         "db1 and web1 are probably down. node2 is lost, and its BMC (192.0.2.112) does not answer. Make sure that node2 is \
