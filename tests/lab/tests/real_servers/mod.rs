@@ -23,7 +23,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the ports are open only to the other hosts, and other ports stay open", story::ports)
         .scene("all hosts are patched, and the guest keeps running", story::patch)
         .scene("a host hangs, is switched off over Redfish, and its guest runs elsewhere", story::lose_host)
-        .scene("a host leaves, and the ports are closed in both directions", story::leave)
+        .step("a host leaves, and the ports are closed in both directions", story::leave)
         .scene("a host with the BMC of another one is refused, with the reason", story::wrong_bmc);
     let role = Suite::new("real_servers_by_ansible", role::boot)
         .step("the role sets up Redfish, another fence agent and ufw", role::first_run)
