@@ -38,3 +38,10 @@ pub use watchdog::UnfitWatchdog;
 pub fn boot_id() -> io::Result<String> {
     Ok(std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
+
+/// Milliseconds since the boot, including any time in which the host was suspended.
+#[must_use]
+pub fn boot_time_ms() -> u64 {
+    let time = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from);
+    time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}

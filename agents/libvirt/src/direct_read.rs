@@ -2,10 +2,9 @@
 
 use nix::errno::Errno;
 use nix::libc::O_DIRECT;
-use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use std::fs::OpenOptions;
 use std::io::{self, Read};
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::Path;
 
 /// A buffer with the alignment that `O_DIRECT` requires.
@@ -52,18 +51,4 @@ pub(crate) fn storage_failure(error: &io::Error) -> Option<&'static str> {
         ETIMEDOUT,
     ];
     failures.contains(&errno).then(|| errno.desc())
-}
-
-/// Runs `access` as root, and if permission is denied, again as the owner of the disk's directory. An NFS server with
-/// `root_squash` gives root no rights, but the owner has them.
-pub(crate) fn as_root_or_owner<T>(disk: &Path, access: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    let refused = match access() {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => error,
-        other => return other,
-    };
-    let owner = disk.parent().ok_or(refused)?.metadata()?;
-    // This changes only the current thread, which exits after the probe, so the ids need not be restored.
-    setfsgid(Gid::from_raw(owner.gid()));
-    setfsuid(Uid::from_raw(owner.uid()));
-    access()
 }

@@ -7,12 +7,12 @@
 //! host's lease expires, which looks like hung storage. The agent tells the two apart with `statfs`, which the server
 //! still answers.
 
-use crate::direct_read::as_root_or_owner;
 use crate::domains::Domains;
 use crate::paths::StorageProber;
 use crate::threads::{lock, spawn};
 use belay_proto::agent::AgentEvent;
 use belay_proto::disk_lock::LockNews;
+use belay_system::file::as_root_or_owner;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, c_short};
 use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};

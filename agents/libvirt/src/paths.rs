@@ -4,8 +4,9 @@
 //! abandoned after the timeout. To keep such threads from piling up, further probes in the same directory fail at once
 //! until the hung one has returned.
 
-use crate::direct_read::{as_root_or_owner, read_block, storage_failure};
+use crate::direct_read::{read_block, storage_failure};
 use crate::threads::{lock, spawn};
+use belay_system::file::as_root_or_owner;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt;

@@ -11,8 +11,8 @@
 //! The marker is a dangling symlink whose target is the id. A symlink is created atomically with its content, so two
 //! hosts that race to create it agree on one id, and libvirt's storage pools do not list it as a volume.
 
-use crate::direct_read::as_root_or_owner;
 use crate::paths::StorageProber;
+use belay_system::file::as_root_or_owner;
 use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{FsType, statfs};
 use std::fs::{self, File};

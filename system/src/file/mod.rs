@@ -4,6 +4,7 @@ mod definition;
 mod open;
 mod replace;
 mod scratch;
+mod squashed;
 
 use std::io;
 use std::path::Path;
@@ -12,6 +13,7 @@ pub use definition::{NoDefinition, read_definition};
 pub use open::{Exposed, OpenError, open, open_protected, passwords_exposed};
 pub use replace::{Access, exchange, link_backup, rename, rename_to_backup, replace, replace_text, replace_unsynced};
 pub use scratch::Scratch;
+pub use squashed::as_root_or_owner;
 
 /// When a file was written, in milliseconds since 1970.
 ///

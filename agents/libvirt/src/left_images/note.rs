@@ -7,9 +7,9 @@
 //! Every access here can hang and can change the thread's file system user, so call it through
 //! [`StorageProber::with_timeout`](crate::paths::StorageProber).
 
-use crate::direct_read::as_root_or_owner;
 use belay_config::definition::VmDefinition;
 use belay_proto::text::clean;
+use belay_system::file::as_root_or_owner;
 use nix::libc::{O_DIRECTORY, S_ISVTX};
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
