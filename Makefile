@@ -52,7 +52,7 @@ ansible-lint: ## the role for Ansible
 
 sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000 HOSTS=3)
 ## SERVICES=1: all have services with resources. DEFINITIONS=1: all keep the definitions, TPMs and snapshots of their VMs
-## HOST_HEALTH=1: in all of them, hosts lose networks for guests, hardware and units
+## HOST_HEALTH=1: in all of them, hosts lose networks for guests, hardware and units. WITNESS=1: all have a witness
 ## LASTING=libvirt: this stays broken on a host after the faults; another word lists the choices
 ## PROTOCOL=12: the hosts know no newer protocol. LONG_QUEUES=1: each host starts and migrates one VM at a time
 ## SEED=42: one of them. TRACE=1: line by line. CUT=…: without the parts that the shrinker names
@@ -61,7 +61,7 @@ ifdef SCENARIO
 	$(CARGO) run --locked --package belay-sim -- --trace $(addprefix --scenario ,$(SCENARIO))
 else
 	$(CARGO) run --quiet --locked --profile sim --package belay-sim -- --steps $(STEPS) $(addprefix --hosts ,$(HOSTS)) $(addprefix --lasting ,$(LASTING)) \
-	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) \
+	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) $(if $(filter-out 0 no,$(WITNESS)),--witness) \
 	    $(if $(filter-out 0 no,$(HOST_HEALTH)),--host-health) $(if $(filter-out 0 no,$(LONG_QUEUES)),--long-queues) $(addprefix --protocol ,$(PROTOCOL)) \
 	    $(if $(SEED),--seed $(SEED),--seeds $(SEEDS)) $(if $(filter-out 0 no,$(TRACE)),--trace) $(if $(CUT),--cut '$(CUT)')
 endif
@@ -135,7 +135,7 @@ bench-hosts: ## real corosync: a cold start, a reload, the loss of four hosts, a
 	$(if $(BENCH_FORMER),,tests/release/build packages $(lastword $(RELEASES)))
 	BENCH_FORMER='$(abspath $(or $(BENCH_FORMER),$(BUILT)/released/$(lastword $(RELEASES))))' $(BUILT)/release/belay-benches hosts
 bench-peers: ## Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md
-## VMS='1 6': these sizes. PARTS=vms, services, drain or storage: one part. ADD=1 keeps the earlier measurements
+## VMS='1 6': these sizes. PARTS=vms, services, drain, storage or witness: one part. ADD=1 keeps the earlier measurements
 	@packaging/install-prerequisites peers
 	@$(MAKE) --no-print-directory build
 	$(CARGO) run --quiet --locked --package belay-peers -- $(addprefix --part ,$(PARTS)) $(if $(filter-out 0 no,$(ADD)),--add) $(VMS)

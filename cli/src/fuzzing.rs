@@ -25,3 +25,12 @@ pub fn receive_reply<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T,
         Client::of(ours).receive(Some(REPLY_TIMEOUT), true)
     })
 }
+
+/// Reads these bytes as the beginning of a witness, and returns how many valid heartbeats they contain.
+#[must_use]
+pub fn heartbeats_in(bytes: &[u8]) -> usize {
+    use crate::shared::witness::layout::{Header, Slot, read_header, read_heartbeat};
+    use belay_proto::witness::{Key, SLOTS, WitnessId};
+    let id = if let Header::Witness(id) = read_header(bytes) { id } else { WitnessId([0; 16]) };
+    (0..SLOTS).filter(|slot| matches!(read_heartbeat(&Key([7; 32]), id, *slot, bytes), Slot::Beat(..))).count()
+}

@@ -11,9 +11,10 @@ mod fence_flaws;
 mod known_agents;
 mod notifications;
 mod placement;
+mod witness;
 
 use crate::secret::{Masked, is_secret};
-use belay_proto::tree::ResourceGroup;
+use belay_proto::tree::{ResourceGroup, ResourceKind};
 use belay_proto::{NodeId, ServiceName, Span};
 pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
 pub use fence_agents::ReservationKey;
@@ -28,6 +29,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
+pub use witness::{WitnessSettings, WitnessUse};
 
 /// A checked configuration. Other crates can get a [`Cluster`] only through it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,8 @@ pub struct Cluster {
     pub totem: Totem,
     /// `qdevice/@host`: the quorum device, which decides which of two hosts keeps quorum in a network partition.
     pub qdevice: Option<String>,
+    /// `witness`: where the hosts write their heartbeats.
+    pub witness: WitnessSettings,
     /// `fence_daemon`: delays before fencing.
     pub fence_daemon: FenceDaemon,
     /// `fencedevices/fencedevice` by name.
@@ -462,6 +466,14 @@ impl Cluster {
     pub fn trees(&self) -> impl Iterator<Item = (&ServiceName, &ResourceGroup)> {
         // `service:` sorts before `vm:`, so stop at the first VM. There may be thousands of them.
         self.services.iter().map_while(|(name, service)| Some((name, service.kind.tree()?)))
+    }
+
+    /// A service that mounts the file system on which this path lies.
+    #[must_use]
+    pub fn service_mounting(&self, path: &std::path::Path) -> Option<&ServiceName> {
+        let mounts_it =
+            |kind: &ResourceKind| matches!(kind, ResourceKind::Mount(it) if path.starts_with(&it.mountpoint));
+        self.trees().find(|(_, tree)| tree.resources.iter().any(|it| mounts_it(&it.kind))).map(|(name, _)| name)
     }
 
     /// Whether this host is configured to self-fence with its watchdog.

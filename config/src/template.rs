@@ -21,7 +21,7 @@ const INHERITED: [(&str, &[&str]); 4] = [
 ];
 
 /// The children of `<cluster>` that survive pruning. Without them the hosts could lose contact, or their fencing.
-const NEVER_PRUNED: [&str; 6] = ["clusternodes", "fencedevices", "rm", "cman", "totem", "qdevice"];
+const NEVER_PRUNED: [&str; 7] = ["clusternodes", "fencedevices", "rm", "cman", "totem", "qdevice", "witness"];
 
 /// How deep the merge descends: `<cluster>`, `<rm>`, `<placement>`.
 const LEVELS_OF_LISTS: usize = 3;

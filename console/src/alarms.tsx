@@ -67,6 +67,7 @@ const COMMANDS: Record<string, (name: string, members: Member[]) => Action> = {
   "vm diff NAME": (name) => ({ title: "See the difference", words: ["vm", "diff", name], reads: true, asRoot: true }),
   "vm revert NAME": (name) => ({ title: "Keep the cluster’s definition", words: ["vm", "revert", name], asRoot: true }),
   "why NAME": (name) => ({ title: "See why", words: ["why", name], reads: true }),
+  "witness status": () => ({ title: "See the witnesses", words: ["witness", "status"], reads: true }),
 };
 
 /** The buttons of an alarm: its commands, and the manual's section. */

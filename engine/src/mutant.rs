@@ -51,6 +51,8 @@ mutants! {
     LateFenceOutcomeProves,
     /// An administrator can confirm that a host is off while it is in the ring.
     RingMemberIsConfirmedOff,
+    /// A proof counts although the host still writes its heartbeat to the storage.
+    HeartbeatsAreIgnored,
     /// Two members fence the same victim at once.
     TwoFencers,
     /// No member takes over if the one that should switch on a fenced host dies.

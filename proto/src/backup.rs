@@ -23,6 +23,9 @@ pub struct SavedCluster {
     pub locked: bool,
     /// Each service and VM of the configuration.
     pub services: SavedServices,
+    /// Its witnesses, on which a restore looks for hosts that are still running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<crate::witness::Witness>,
 }
 
 /// What the cluster knows of a service or a VM besides its configuration. It names no host, because the hosts of a new

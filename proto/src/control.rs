@@ -104,6 +104,9 @@ pub struct Status {
     /// The quorum device of a two-node cluster, if it has one.
     #[serde(default)]
     pub quorum_device: Option<QuorumDevice>,
+    /// The witnesses on the shared storage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub witnesses: Vec<crate::witness::WitnessStatus>,
     /// All services, sorted by the bytes of their names.
     pub services: Vec<ServiceStatus>,
     /// Set while services wait for a start slot. An older daemon sends none.
@@ -245,6 +248,9 @@ pub struct MemberStatus {
     /// Whether the other online members would have no quorum without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needed_for_quorum: bool,
+    /// For an absent host: what its heartbeat on the shared storage shows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<crate::witness::Pulse>,
 }
 
 /// What the cluster knows about a host.

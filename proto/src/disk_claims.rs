@@ -25,6 +25,12 @@ pub type DiskClaims = Arc<BTreeSet<DiskClaim>>;
 pub type DomainClaims = Arc<BTreeSet<(DiskClaim, DomainName)>>;
 
 impl DiskClaim {
+    /// The directory of an image file, with symbolic links resolved.
+    #[must_use]
+    pub fn folder(&self) -> Option<&str> {
+        Some(self.id.strip_prefix("file ")?.rsplit_once('/')?.0).filter(|folder| folder.starts_with('/'))
+    }
+
     /// Whether a VM that holds `granted` may use this image without asking the cluster.
     #[must_use]
     pub fn is_covered_by(&self, granted: &BTreeSet<Self>) -> bool {

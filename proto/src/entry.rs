@@ -319,6 +319,8 @@ pub enum EntryPayload {
         /// The entry that changed the votes.
         changed: Index,
     },
+    /// What the proposer has done with the witnesses on the shared storage, or has read there.
+    Witness(crate::witness::Report),
     /// Only advances the cluster time, so that timeouts expire in an idle cluster.
     Tick,
     /// For upgrade tests: a kind of entry that older builds do not know.

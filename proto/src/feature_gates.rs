@@ -304,6 +304,9 @@ rules! {
         HardwareCounts,
         /// `shutdown_timeout` expired even while the host's migrations were making progress.
         ShutdownsWaitForProgress,
+        /// Hosts wrote no heartbeats to the shared storage, so a false proof about a host that was cut off started its
+        /// VMs a second time.
+        WitnessesVeto,
     }
 }
 

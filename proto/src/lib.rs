@@ -49,6 +49,7 @@ pub mod text;
 pub mod time;
 pub mod tree;
 pub mod value;
+pub mod witness;
 
 #[allow(deprecated)]
 pub use crate::deprecated::Rule;

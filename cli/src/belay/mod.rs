@@ -47,6 +47,7 @@ mod top;
 mod vm;
 mod wait;
 mod why;
+mod witness;
 mod write_manual;
 
 use crate::shared::console::{Console, Failure, Json};
@@ -109,6 +110,8 @@ enum Command {
     Leave(leave::Leave),
     #[command(subcommand)]
     Firewall(firewall::FirewallCommand),
+    #[command(subcommand)]
+    Witness(witness::WitnessCommand),
     Renew(renew::Renew),
     Backup(backup::Backup),
     Restore(backup::Restore),
@@ -250,6 +253,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Join(options) => join::run(&socket, &options, console),
         Command::Leave(options) => leave::run(&socket, &options, console),
         Command::Firewall(command) => firewall::run(&command, console),
+        Command::Witness(command) => witness::run(&socket, command, console),
         Command::Renew(options) => renew::run(&socket, &options, console),
         Command::Backup(options) => backup::save(&socket, &options, console),
         Command::Restore(options) => backup::restore(&socket, &options, console),

@@ -9,7 +9,7 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Set up",
         "[Set up your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
-        &["init", "invite", "join", "leave", "firewall", "renew", "backup", "restore", "import", "install"],
+        &["init", "invite", "join", "leave", "firewall", "witness", "renew", "backup", "restore", "import", "install"],
     ),
     (
         "Monitor and diagnose",

@@ -27,3 +27,4 @@ pub(crate) mod submit;
 pub(crate) mod tables;
 pub(crate) mod times;
 pub(crate) mod warning;
+pub(crate) mod witness;

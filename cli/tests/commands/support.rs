@@ -46,6 +46,7 @@ pub(crate) fn member(id: u32, name: &str, online: bool) -> MemberStatus {
         memory_mib: Some(64_000),
         used_mib: 4096,
         needed_for_quorum: false,
+        heartbeat: None,
         unmanaged_vms: Vec::new(),
     }
 }
@@ -110,6 +111,7 @@ pub(crate) fn alpha() -> Status {
         locked: false,
         disarmed: None,
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],

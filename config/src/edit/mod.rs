@@ -39,6 +39,8 @@ pub enum Subject {
     Totem,
     /// `qdevice`, created if missing.
     Qdevice,
+    /// `witness`, created if missing.
+    Witness,
     /// `rm/placement`, created if missing.
     Placement,
     /// `fence_daemon`, created if missing.
@@ -196,6 +198,7 @@ const AFFINITY: Kind = Kind { called: "rule", path: &["rm", "placement"], elemen
 const ANTI_AFFINITY: Kind = Kind { element: "anti-affinity", ..AFFINITY };
 const CMAN: Kind = Kind { called: "cman", path: &[], element: "cman" };
 const TOTEM: Kind = Kind { called: "totem", path: &[], element: "totem" };
+const WITNESS: Kind = Kind { called: "witness", path: &[], element: "witness" };
 const QDEVICE: Kind = Kind { called: "qdevice", path: &[], element: "qdevice" };
 const ALTNAME: Kind = Kind { called: "altname", path: &[], element: "altname" };
 const FENCE_DAEMON: Kind = Kind { called: "fence daemon", path: &[], element: "fence_daemon" };
@@ -327,6 +330,7 @@ impl<'a> Change<'a> {
             Subject::Cman => only(CMAN),
             Subject::Totem => only(TOTEM),
             Subject::Qdevice => only(QDEVICE),
+            Subject::Witness => only(WITNESS),
             Subject::Placement => only(PLACEMENT),
             Subject::FenceDaemon => only(FENCE_DAEMON),
             Subject::Notifications => only(NOTIFICATIONS),

@@ -57,6 +57,7 @@ mod tables;
 mod unfencing;
 mod values;
 mod vms;
+mod witness;
 pub(crate) mod xml;
 
 use crate::diagnostic::Severity;
@@ -171,8 +172,8 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     let (name, version) = identity(root, findings);
     let [node_lists, device_lists, rm] =
         ["clusternodes", "fencedevices", "rm"].map(|name| schema::joined(root, name, findings));
-    let [cman, totem, qdevice, fence_daemon, notifications] =
-        ["cman", "totem", "qdevice", "fence_daemon", "notifications"]
+    let [cman, totem, qdevice, witness, fence_daemon, notifications] =
+        ["cman", "totem", "qdevice", "witness", "fence_daemon", "notifications"]
             .map(|name| schema::single(&[root], name, findings));
     let devices = fencing::devices(&device_lists, findings);
     let members = members::read(&node_lists, &devices, root, findings);
@@ -197,6 +198,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
         expected_votes: quorum.expected_votes,
         totem: network::totem(totem, hosts, findings),
         qdevice: network::qdevice(qdevice, quorum.two_node, findings),
+        witness: witness::read(witness, findings),
         fence_daemon: fence_daemon::read(fence_daemon, quorum.two_node, findings),
         fence_devices: devices,
         failover_domains,

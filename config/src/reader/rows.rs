@@ -17,7 +17,9 @@ use super::attribute::Kind::{Duration, Host, Mapping, Memory, Name, Number, OldW
 use super::attribute::OldMeaning::{Integer, OffIfNo, Same};
 use super::attribute::{Attribute, Kind};
 use super::fields::{Model, Settings, rows};
-use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm};
+use crate::model::{
+    Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm, WitnessSettings,
+};
 use belay_proto::Span;
 
 pub(super) const COUNT: Kind = Number(0, u32::MAX as u64);
@@ -77,6 +79,16 @@ rows! { const QDEVICE {
     /// avoids a fence race. See [Two-node clusters](two-hosts.md).
     "host" required new: Host;
 }}
+
+rows! { WitnessSettings {
+    /// With `auto`, the hosts write [heartbeats](witness.md) to the witness in `path`, and to witnesses that Belay creates beside
+    /// the disks of VMs on shared file systems. `never` turns all heartbeats off, and with them their veto.
+    "use" new: Words(&["auto", "never"], "write auto or never") => usage;
+    /// The block device or shared directory that `belay witness init` has prepared. It must have this path on all hosts.
+    "path" new: Text;
+    /// The ID that `belay witness init` has written to that witness. Hosts write to no device that has another ID.
+    "id" new: Text;
+} other fields { configured }}
 
 // The limits are those of corosync for `nodeid`, and of cman for `votes`.
 rows! { Node {
@@ -213,8 +225,8 @@ rows! { Cluster {
     // It is not in `placement`, because scripts append that element to the file of `belay init`, and a second one is ignored.
     "reserve_percent" new: Number(0, 90) => reserve_percent;
 } other fields {
-    name, version, nodes, two_node, expected_votes, totem, qdevice, fence_daemon, fence_devices, failover_domains,
-    migration_uri, placement, services, notifications, resources_have_passwords
+    name, version, nodes, two_node, expected_votes, totem, qdevice, witness, fence_daemon, fence_devices,
+    failover_domains, migration_uri, placement, services, notifications, resources_have_passwords
 }}
 
 rows! { FailoverDomain {

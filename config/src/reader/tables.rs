@@ -6,7 +6,9 @@ use super::element::{ElementSchema, element};
 use super::fields::Model;
 use super::rows::{self, Quorum};
 use super::service_tables::{self, TYPES, UNSUPPORTED};
-use crate::model::{Affinity, Cluster, FailoverDomain, FenceDaemon, Node, Placement, Policy, Totem, Vm};
+use crate::model::{
+    Affinity, Cluster, FailoverDomain, FenceDaemon, Node, Placement, Policy, Totem, Vm, WitnessSettings,
+};
 
 /// All elements that the reader uses.
 pub(super) fn rules() -> impl Iterator<Item = &'static ElementSchema> {
@@ -34,7 +36,17 @@ const IN_A_VM: &str = "a VM starts without the resources nested in it; put them 
 const ELEMENTS: &[ElementSchema] = &[
     ElementSchema {
         quiet: &["alias"],
-        children: &["cman", "totem", "qdevice", "clusternodes", "fencedevices", "fence_daemon", "notifications", "rm"],
+        children: &[
+            "cman",
+            "totem",
+            "qdevice",
+            "witness",
+            "clusternodes",
+            "fencedevices",
+            "fence_daemon",
+            "notifications",
+            "rm",
+        ],
         required: &["clusternodes"],
         unused_children: &[
             (&["quorumd"], "with two hosts, a server can replace the quorum disk: <qdevice host=\"…\"/>"),
@@ -74,6 +86,7 @@ const ELEMENTS: &[ElementSchema] = &[
         ..element("totem", &[Totem::ROWS], "Corosync's encryption and timeouts.")
     },
     element("qdevice", &[rows::QDEVICE], "A quorum device (QDevice) for a two-node cluster."),
+    element("witness", &[WitnessSettings::ROWS], "Heartbeats on the shared storage."),
     ElementSchema {
         children: &["clusternode"],
         required: &["clusternode"],

@@ -88,6 +88,7 @@ fn empty_status() -> Status {
         members: Vec::new(),
         services: Vec::new(),
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),

@@ -8,3 +8,4 @@ mod clock;
 pub mod fence;
 pub mod resources;
 pub mod vm;
+pub(crate) mod witness;

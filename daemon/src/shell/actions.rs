@@ -66,6 +66,7 @@ impl Shell {
                 Action::PowerOff => self.power_off(),
                 Action::Reboot => self.reboot(),
                 Action::WatchHealth(list) => self.sensors.watch(list),
+                Action::Witness(order) => drop(self.witness.send(order)),
                 Action::RestartHypervisor => self.restart_libvirt(),
                 Action::Patch => self.start_patch_unit(),
                 Action::StopAlone(assignments) => self.assign_services(assignments),

@@ -51,6 +51,7 @@ use belay_engine::node::{Event, Node, PersistRecord};
 use belay_proto::control::Verdict;
 use belay_proto::entry::EntryPayload;
 use belay_proto::ring::RingMessage;
+use belay_proto::witness::service as witness;
 use belay_proto::{ClusterRequest, Protocol, Request, RequestId};
 pub use boot::BadConfiguration;
 pub(crate) use clock::now;
@@ -98,6 +99,7 @@ struct Shell {
     fencing: FenceExecutor,
     after_fencing: AfterFencing,
     watchdog: Watchdog,
+    witness: mpsc::UnboundedSender<witness::Order>,
     sensors: Sensors,
     delays: DelayMeter,
     redundancy: Option<Redundancy>,
@@ -222,6 +224,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     let redundancy = (settings.ring == RingKind::Corosync).then(|| Redundancy::watch(corosync::broken_redundancy));
     let shell = Shell {
         watchdog,
+        witness: crate::executor::witness::connect(settings.socket.with_file_name(witness::SOCKET), persisted.clone()),
         sensors,
         delays: DelayMeter::start(token, std::time::Instant::now()),
         redundancy,

@@ -54,6 +54,7 @@ pub(crate) fn status() -> Status {
         memory_mib: Some(64_000),
         used_mib: 4096,
         needed_for_quorum: false,
+        heartbeat: None,
         unmanaged_vms: Vec::new(),
     };
     Status {
@@ -72,6 +73,7 @@ pub(crate) fn status() -> Status {
         locked: false,
         disarmed: None,
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: vec!["an alarm".into()],
         alarm_details: vec![belay_proto::alarm::AlarmKind::HostMissing.alarm("an alarm").on(["node2"])],

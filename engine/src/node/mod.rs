@@ -130,6 +130,7 @@ impl Node {
             Event::Health(report) => tasks.health.set_report(replica, step, report),
             Event::Addresses(addresses) => tasks.health.set_addresses(addresses),
             Event::Networks(networks) => tasks.health.set_networks(networks),
+            Event::Witness(news) => tasks.witness.receive(replica, step, news),
             Event::ConfigFile { version, text } => match tasks.file.read(replica, version, text) {
                 Ok(config) => replica.set_own_file(config),
                 Err(refusal) => tasks.file.refuse(replica, step, refusal),
@@ -164,6 +165,9 @@ impl Node {
             replica.propose(step, what);
         }
 
+        // A drained host closes its witnesses before it leaves, and a host writes its heartbeat before it gets work.
+        tasks.witness.advance(replica, step);
+
         // Shutdown and departure. The watchdog comes first, because this host must not leave while it is armed.
         tasks.lease.arm_or_disarm_watchdog(replica, step);
         storage::exit_if_to_be_fenced(replica, step);
@@ -189,6 +193,7 @@ impl Node {
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
             tasks.health.compare(replica, step);
+            tasks.witness.maintain(replica, step);
             tasks.hypervisor.restart_if_due(replica, step);
             tasks.patch.start_if_due(replica, step);
             tasks.cut_off.restart_if_due(replica, step);

@@ -33,7 +33,7 @@ impl Node {
             // The state contains the members of the last quorate view. Without quorum, only the ring knows the present
             // ones.
             if !quorate {
-                member.online = replica.members().contains(&member.id);
+                (member.online, member.heartbeat) = (replica.members().contains(&member.id), None);
                 // After a cluster shutdown, the stored state says that hosts are shutting down, and it cannot change
                 // until there is quorum. Hide that stale detail for hosts that are back in the ring.
                 if member.online {
@@ -67,6 +67,7 @@ impl Node {
             disarmed: state.disarmed().map(|it| Disarmed { until: state.date(it.until), ..it.clone() }),
             members,
             quorum_device: state.quorum_device(),
+            witnesses: crate::show::witness::statuses(state.overview()),
             services,
             // Without quorum no queued start makes progress, so a forecast would be meaningless.
             forecast: quorate.then(|| crate::show::forecast(state.overview(), replica.time(now))).flatten(),

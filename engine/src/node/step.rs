@@ -9,6 +9,7 @@ use belay_proto::entry::{Departure, Entry, EntryPayload, Request};
 use belay_proto::health::{HealthReport, NetworksByDomain, Watchlist};
 use belay_proto::history::{HistoryEvent, Severity};
 use belay_proto::ring::{RingId, RingMessage};
+use belay_proto::witness::service::{News, Order};
 use belay_proto::{
     BootId, DefinitionText, Incarnation, Index, NodeId, RequestId, ServiceName, Software, Span, Term, Timestamp,
 };
@@ -142,6 +143,8 @@ pub enum Event {
     Networks(NetworksByDomain),
     /// The IP addresses of this host have changed.
     Addresses(Addresses),
+    /// A message from `belay-witness.service`.
+    Witness(News),
     /// The local `cluster.conf` is new or changed, and valid.
     ConfigFile {
         /// Its `config_version`.
@@ -223,6 +226,8 @@ pub enum Action {
     MaintainCorosync(CorosyncWork),
     /// Monitor what this list names from now on, and report [`Event::Health`] and [`Event::Networks`].
     WatchHealth(Watchlist),
+    /// Pass this on to `belay-witness.service`, if that is connected.
+    Witness(Order),
     /// Keep a copy of this definition of a VM.
     SaveDefinition {
         /// The VM.

@@ -2,7 +2,7 @@
 //!
 //! **Safety** (`safety_blocker`): a service may start only when it is certain that it runs nowhere else (invariants S1,
 //! S2). Each host that may have a copy must deny that, or be proven down. This wait has no timeout, except for a host
-//! that has never reported at all, for which first starts wait only `NEW_HOST_TIMEOUT`.
+//! that has never reported at all, for which first starts wait only `NEW_HOST_TIMEOUT` unless it writes a heartbeat.
 //!
 //! **Distribution** (`await_hypervisors`): a start waits a few seconds for hosts that are just joining. When a whole
 //! cluster is switched on, one hypervisor responds milliseconds before the others, and would otherwise get all
@@ -17,6 +17,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, NEW_HOST_TIMEOUT};
 use belay_config::model::Policy;
+use belay_proto::witness::Pulse;
 use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
 
 /// How long a service waits for the hypervisor of the host it was asked to start on.
@@ -41,8 +42,18 @@ impl Overview<'_> {
             if needs == ReadyFor::ResourceGroups && node.in_view() && node.readiness(needs) == Readiness::Ready {
                 continue;
             }
-            if unseen_until(node).is_some_and(|until| until > self.context.time && record.last_owner.is_none()) {
-                return long(if is_unheard(node) { StartBlocker::Unheard(id) } else { StartBlocker::NeverJoined(id) });
+            if let Some(until) = unseen_until(node)
+                && record.last_owner.is_none()
+            {
+                if until > self.context.time {
+                    return long(if is_unheard(node) {
+                        StartBlocker::Unheard(id)
+                    } else {
+                        StartBlocker::NeverJoined(id)
+                    });
+                } else if self.context.witness_objects(self.membership, id) {
+                    return long(StartBlocker::AskedAbsent(id));
+                }
             }
             if let Readiness::Unverified { error } = node.readiness(ReadyFor::All)
                 && !mutant::is(Mutant::JoinersHaveNothing)
@@ -83,6 +94,19 @@ impl Overview<'_> {
         long(StartBlocker::Suspect(
             *record.suspects.iter().find(|id| !is_only_suspect || !self.membership.takes(**id, name))?,
         ))
+    }
+
+    /// Whether some host has never joined, or has never reported what it runs.
+    pub(crate) fn has_unseen_hosts(self) -> bool {
+        self.membership.iter().any(|(_, node)| unseen_until(node).is_some())
+    }
+
+    /// Whether a first start has waited in vain for this absent host, and would wait forever because it still writes
+    /// its heartbeat.
+    pub(crate) fn heartbeat_holds_first_start(self, host: NodeId) -> bool {
+        self.membership.get(host).and_then(unseen_until).is_some_and(|until| until <= self.context.time)
+            && self.context.pulse(self.membership, host) == Some(Pulse::Writes)
+            && self.services.with(IndexKey::NeedsHost).any(|(_, record)| record.last_owner.is_none())
     }
 
     /// The wait reason if the VM is running on some host under another name.

@@ -13,7 +13,7 @@ use crate::overview::Overview;
 use crate::plan::Draft;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, HostOrder};
-use crate::state::fencing::Victim;
+use crate::state::fencing::{Victim, watchdog};
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Node, Survivor};
 use belay_proto::{FeatureGate, NodeId, Timestamp};
@@ -69,7 +69,7 @@ fn fencers(state: &State, victim: NodeId) -> Vec<NodeId> {
 fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -> Option<HostOrder> {
     let Overview { context, membership, .. } = state.overview();
     let has_methods = context.host(node).is_some_and(|node| !node.methods.is_empty());
-    if !has_methods && state.node(node).is_none_or(|record| record.watchdog.timeout.is_none()) {
+    if !has_methods && state.node(node).and_then(watchdog::reset_within).is_none() {
         return (!victim.no_method || victim.attempt.is_some()).then_some(HostOrder::CannotFence);
     }
     // Rotate through the members after each failure, because the previous one may be unable to reach the device.

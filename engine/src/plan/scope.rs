@@ -57,6 +57,8 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | EntryPayload::CorosyncRead { .. }
         | EntryPayload::SignOfLife { .. }
         | EntryPayload::Watchdog { .. } => true,
+        // The heartbeat of a host that has never reported its VMs decides whether first starts wait for it.
+        EntryPayload::Witness(_) => !overview.has_unseen_hosts(),
         // Several members may propose the same `Config` or `Silent` entry. Only the first copy has an effect.
         EntryPayload::Config { text } => *text == context.config_text,
         EntryPayload::Silent { node, .. } => !membership.is_online(*node),
@@ -80,6 +82,8 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         && context.has(FeatureGate::LongQueuesKeepTheirHosts)
         // Any entry from a host that was considered unresponsive brings it back into the membership.
         && sender.is_none_or(|sender| sender.in_view())
+        // A claim that waits for the witness may become a proof with any entry.
+        && state.held_claims().next().is_none()
         // Guards change service records after the plans have run, so the state may not be at a fixed point.
         && services.count(IndexKey::InvariantViolation) == 0
         && moments.chain(shutdown::next_moment(overview)).all(|moment| moment > entry.time);

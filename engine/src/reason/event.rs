@@ -3,9 +3,10 @@
 use super::{VmFault, WaitReason};
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::migration::ForeignJob;
+use belay_proto::witness::Pulse;
 use serde::{Deserialize, Serialize};
 
-/// What an event says about its service.
+/// What an event says about its service, its host or the cluster.
 ///
 /// Hosts are stored by name, because an event can outlast its host, and a new host can get the same id. `Waits` is the
 /// exception: its reason has ids, which are shown with the names of the current configuration.
@@ -61,12 +62,49 @@ pub enum EventDetail {
         /// The host's error.
         error: String,
     },
+    /// Belay has created a witness.
+    WitnessCreated {
+        /// Its directory.
+        path: String,
+    },
+    /// Belay has stopped using a witness that it had created.
+    WitnessRetired {
+        /// Its directory.
+        path: String,
+    },
+    /// What the heartbeat of a lost host shows.
+    Heartbeat {
+        /// The host.
+        host: String,
+        /// The members' verdict.
+        pulse: Pulse,
+    },
+    /// A host has kept writing its heartbeat after it was declared off.
+    ProofVetoed {
+        /// The host.
+        host: String,
+        /// Who declared it off.
+        claim: Vetoed,
+    },
+}
+
+/// The source of a claim that a heartbeat has refuted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Vetoed {
+    /// The fence method of this name.
+    Method(String),
+    /// The host's watchdog.
+    Watchdog,
+    /// This user.
+    Administrator(String),
 }
 
 belay_proto::since! {
     enum EventDetail {
         V0_4: Waits(reason), Fault { host, fault }, DiskLocked(lock), LockRemoved { host, image, holder },
             LockNotRemoved { host, image, error }, MigrationPostponed { to, job }, JobAborted { host, job },
-            StopWithdrawn { host, error };
+            StopWithdrawn { host, error }, WitnessCreated { path }, WitnessRetired { path }, Heartbeat { host, pulse },
+            ProofVetoed { host, claim };
     }
+    enum Vetoed { V0_4: Method(name), Watchdog, Administrator(user); }
 }

@@ -54,6 +54,7 @@ impl State {
         alarms.extend(fencing::victim_alarms(self));
         alarms.extend(super::daemon_grace::alarms(self, now));
         alarms.extend(fencing::watchdog_alarms(overview));
+        alarms.extend(super::witness::alarms(overview));
         alarms.extend(fencing::unproven_alarms(overview));
         alarms.extend(fencing::device_alarms(self.fencing(), overview));
         alarms.extend(fencing::lock_manager_alarms(self.fencing(), overview));

@@ -1,13 +1,14 @@
 //! Words the events that the state has as data. No snapshot contains these sentences, so they can be reworded freely.
 
 use super::reasons;
-use crate::reason::{EventDetail, EventText, WaitReason};
+use crate::reason::{EventDetail, EventText, Vetoed, WaitReason};
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::journal::RecordedEvent;
 use crate::state::services::disk_locks::describe_lock;
 use belay_proto::history::HistoryEvent;
 use belay_proto::text::clean;
+use belay_proto::witness::Pulse;
 
 impl State {
     /// The newest events, oldest first.
@@ -48,6 +49,27 @@ fn describe(context: &Context, detail: &EventDetail) -> String {
         }
         EventDetail::StopWithdrawn { host, error } => {
             format!("keeps running on {host}, because its stop did not reach libvirt: {error}")
+        }
+        EventDetail::WitnessCreated { path } => {
+            clean(&format!("the hosts now write heartbeats to a witness in {path}"))
+        }
+        EventDetail::WitnessRetired { path } => clean(&format!("the witness in {path} is no longer used")),
+        EventDetail::Heartbeat { host, pulse } => match pulse {
+            Pulse::Writes => format!("{host} is cut off, and still writes to the storage"),
+            Pulse::Silent => format!("{host} is silent everywhere: its heartbeat on the storage has stopped"),
+            Pulse::Unchecked => {
+                format!("the heartbeat of {host} is unchecked, so only fencing shows whether it is off")
+            }
+        },
+        EventDetail::ProofVetoed { host, claim } => {
+            let although = match claim {
+                Vetoed::Method(method) => {
+                    format!("method {method} says that it is off: check whether another machine has lost its power")
+                }
+                Vetoed::Watchdog => "its watchdog should have reset it".to_owned(),
+                Vetoed::Administrator(user) => format!("{user} confirmed that it is down"),
+            };
+            format!("{host} still writes to the storage, although {although}")
         }
     }
 }

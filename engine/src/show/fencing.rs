@@ -15,6 +15,7 @@ use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::kinds::probable_fate;
 use belay_proto::serving::Serving;
+use belay_proto::witness::Pulse;
 use std::collections::BTreeMap;
 
 /// Whether fencing the host has failed, or all attempts to power it on have. The alarm about that failure replaces
@@ -49,11 +50,13 @@ fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Op
         Some(reason) if victim.faults.is_empty() => (AlarmKind::HostNotFenced, format!("fencing fails: {reason}")),
         Some(_) => (AlarmKind::HostNotFenced, faults::describe(context, node, &victim.faults)),
     };
+    let writes = context.pulse(membership, node) == Some(Pulse::Writes);
     let (mut down, mut unseen) = (Vec::new(), Vec::new());
     for (service, record) in services.on(node).filter(|(_, record)| record.phase.owner() == Some(node)) {
         match serving(overview, service, record) {
             Serving::Yes | Serving::NotWanted => {}
             Serving::Unknown => unseen.push(service),
+            Serving::HostLost if writes => unseen.push(service),
             _ => down.push(service),
         }
     }
@@ -64,13 +67,16 @@ fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Op
     let in_ring = membership.is_in_ring(node);
     let advice = if in_ring {
         format!("{name} is still in the corosync ring: start or restart belayd on it, or power it off")
+    } else if writes {
+        format!("Repair its network, or power it off and then run: belay ack-fence {name}")
     } else {
         format!("Make sure that {name} is off, then run: belay ack-fence {name}")
     };
-    let text = format!("{fates}{daemon}{name} is lost, and {why}. {advice}");
+    let pulse = super::witness::describe_pulse(overview, node).map(|pulse| format!("{name} is {pulse}. "));
+    let text = format!("{fates}{daemon}{name} is lost, and {why}. {}{advice}", pulse.unwrap_or_default());
     let waiting = services.on(node).filter(|(_, record)| record.waits_for_proof(node)).map(|(name, _)| name);
     let mut alarm = kind.alarm(text).on([name]).of(waiting);
-    if in_ring {
+    if in_ring || writes {
         alarm.commands.retain(|command| command.words.get(1).is_none_or(|verb| verb != "ack-fence"));
     }
     Some(alarm)

@@ -21,6 +21,7 @@ mod resource_groups;
 mod serving;
 mod status;
 mod vms;
+pub(crate) mod witness;
 
 pub use drain::{DrainForecast, Fate};
 pub(crate) use events::event;

@@ -91,13 +91,15 @@ fn member_status(
         used_mib: used_mib.saturating_add(record.unmanaged.size.unwrap_or_default().memory_mib),
         unmanaged_vms: record.unmanaged_vms(context).into_iter().cloned().collect(),
         needed_for_quorum: record.in_view() && state.is_needed_for_quorum(id),
+        heartbeat: context.pulse(state.overview().membership, id),
     }
 }
 
 pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now: Timestamp) -> String {
     let Overview { context, membership, .. } = state.overview();
     if let Some(words) = state.fencing().describe_victim(context, membership, id, now) {
-        return words;
+        let pulse = super::witness::describe_pulse(state.overview(), id);
+        return pulse.map_or(words.clone(), |pulse| format!("{pulse}; {words}"));
     }
     if let Some(words) = state.fencing().describe_switch_on(context, id) {
         let how = if let NodeState::Down(proof) = &record.node_state { proof.describe() } else { "shut down" };

@@ -33,6 +33,7 @@ impl State {
             config: self.config_text().to_owned(),
             locked: self.context.locked,
             services: self.services.iter().map(|(name, record)| (name.clone(), saved(name, record))).collect(),
+            witnesses: self.witnesses(),
         }
     }
 

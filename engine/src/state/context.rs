@@ -5,6 +5,7 @@ use super::journal::{Journal, RecordedEvent};
 use super::patch::PatchRun;
 use super::shutdown::Shutdown;
 use super::wall_clock::WallClockOffset;
+use super::witness::Witnesses;
 use crate::mutant::{self, Mutant};
 use crate::placement::{RuleIndex, permits};
 use belay_config::Validated;
@@ -58,6 +59,8 @@ pub(crate) struct Context {
     /// When Belay next checks the load balance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) balances_at: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Witnesses::is_unused")]
+    pub(crate) witnesses: Witnesses,
     /// Set in the copy of the state on which `what_if` plays the loss of a host. A VM then has a place only where the
     /// memory pools have room for it, although the real cluster may try another host as a last resort.
     #[serde(skip)]
@@ -202,6 +205,7 @@ belay_proto::since! {
         FIRST: index, time, config_text, configured, locked, disarmed, journal;
         POWER: shutdown, hosts_shut_down, hosts_go_in_a_row, wall_clock;
         V0_3: patch, balances_at;
+        V0_4: witnesses;
         [skipped: predicts_failover, protocol, config, rules]
     }
 }

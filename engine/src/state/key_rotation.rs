@@ -202,6 +202,7 @@ impl State {
         let is_due = self.key_rotation().is_some_and(|last| last.can_finish(&self.corosync, self.overview()));
         if is_due && let Some(last) = &mut self.key_rotation {
             last.finished = true;
+            self.context.witnesses.outdate_key();
             self.context.note(event(EventName::SecretsRenewed, "all hosts have new secrets"), None);
         }
     }

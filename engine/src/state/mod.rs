@@ -15,6 +15,7 @@
 //! | [`context`] | the current entry's index and time, the configuration, and the event journal |
 //! | [`membership`] | the state of each host (online, lost or down), and what it runs |
 //! | [`fencing`] | the hosts that must be fenced, and those that must be powered on again |
+//! | [`witness`] | the witnesses on the shared storage, and what the heartbeats of absent hosts show |
 //! | [`services`] | each service's phase, extra copies and placement attempts |
 //! | [`definitions`] | the libvirt definitions of VMs |
 //! | [`local_state`] | the TPM state, UEFI variables, snapshots and checkpoints of VMs |
@@ -66,6 +67,7 @@ mod two_hosts;
 mod view;
 mod voter_set;
 mod wall_clock;
+pub(crate) mod witness;
 
 use crate::overview::Overview;
 use belay_config::Validated;
@@ -140,6 +142,8 @@ impl State {
     /// shows only the consequences of the simulated event.
     pub(crate) fn drop_planned_work(&mut self) {
         (self.context.patch, self.context.balances_at) = (None, Some(Timestamp(u64::MAX)));
+        // Nobody reads heartbeats in a simulation, so every proof would wait forever.
+        self.context.witnesses = witness::Witnesses::default();
     }
 
     /// For a what-if simulation of a failover: see `Context::predicts_failover`.

@@ -30,7 +30,10 @@ impl State {
             // The entry needs a newer protocol than the active one, which can happen if its proposer built it from a
             // different state. Older members could not apply it, so all members ignore it.
             _ if !self.context.knows(entry.protocol) => {}
-            EntryPayload::View(view) => self.apply_view(view),
+            EntryPayload::View(view) => {
+                self.context.witnesses.open_term(self.context.index);
+                self.apply_view(view);
+            }
             EntryPayload::Config { text } => self.apply_config(text, entry.from),
             EntryPayload::Request { id, by, request } => self.apply_request(entry.from, id, by, request),
             EntryPayload::Outcome { service, epoch, outcome } => {
@@ -110,11 +113,13 @@ impl State {
             EntryPayload::Silent { node, incarnation } => self.apply_silent(*node, *incarnation),
             EntryPayload::VotesStored { changed } => self.apply_votes_stored(*changed),
             EntryPayload::WallClock { ahead } => self.apply_wall_clock(entry.from, *ahead),
+            EntryPayload::Witness(report) => self.apply_witness_report(entry.from, report),
             EntryPayload::Tick => {}
             #[cfg(feature = "next-protocol")]
             EntryPayload::Greeting => self.apply_greeting(entry.from),
         }
 
+        self.review_witnesses();
         self.keep_outgoing_voters(voter_set);
         if self.context.has(FeatureGate::SplitsKeepTheirBeginning) {
             let split_now = self.overview().split_since();

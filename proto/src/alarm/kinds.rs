@@ -85,6 +85,11 @@ Urgent {
         "Two copies of the VM are running (split brain), which can corrupt its disks. Belay kills the copy on the wrong host. If the \
          alarm does not clear, kill that copy yourself with `virsh destroy` on its host. Afterwards, [check the VM's \
          disks](split-brain.md#if-a-vm-has-run-twice)."
+    FencedHostWrites "fenced-host-writes" "A host that counts as off is writing to the storage" ["belay why HOST"]
+        "Belay has accepted a proof that the host is off, but its [heartbeat](witness.md) has begun to advance again. The host may \
+         have been paused, or have lost both its network and its storage for a while. VMs that Belay has started elsewhere may now \
+         be running twice. Power the host off at once, [check those VMs](split-brain.md#if-a-vm-has-run-twice), and correct the \
+         fence method that `belay why` names."
     VmRanTwice "vm-ran-twice" "A VM has run on two hosts at once" ["belay why SERVICE"]
         "The second copy is gone, but both copies may have written to the disks. [Check the VM's images and file \
          systems](split-brain.md#if-a-vm-has-run-twice), or restore them from a backup. The alarm stays until you run `belay vm \
@@ -284,6 +289,13 @@ Host {
          running](fence-devices.md#agents-that-prove-nothing). By default Belay accepts that as proof, so VMs could run twice. With \
          `unproven_fencing=\"refuse\"`, they would stay down instead. Give the host a power switch or a watchdog, or accept the risk \
          with `unproven_fencing=\"accept\"`."
+    WitnessFails "witness-fails" "A host cannot use a witness" ["belay witness status"]
+        "For more than 15 s, a host could not read or write a [witness](witness.md), or the other hosts have not seen its \
+         heartbeat there. Nothing is stopped or fenced because of that, and failover still works. But Belay may not notice if a \
+         fence device or an administrator wrongly declares that host off.\n\n\
+         The alarm names the cause. Check the storage, and `journalctl -u belay-witness` on the host. If a witness that Belay \
+         created by itself was deleted or overwritten, Belay replaces it after 5 minutes. Replace any other one with `belay \
+         witness init`."
     FenceDeviceFails "fence-device-fails" "A fence device does not work" ["belay why HOST"]
         "The [regular check of the fence devices](fencing.md#monitoring-fence-devices) has failed for this device, so Belay might \
          not be able to fence its host. Correct it before the host fails. Check its address, password and cable, and whether [two \

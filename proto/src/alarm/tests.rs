@@ -44,7 +44,7 @@ fn an_alarm_of_a_newer_daemon_is_read_and_keeps_its_commands() {
 const NAMES: &str = "
     authkey-differs authkey-missing cluster-disarmed cluster-shuts-down config-edited config-not-written config-refused
     corosync-conf-differs corosync-conf-not-used corosync-conf-outdated decision-refused definition-differs
-    definition-missing disabled-vm-runs disk-locked failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong
+    definition-missing disabled-vm-runs disk-locked failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong fenced-host-writes
     fencing-announced fencing-unproven
     frozen-guest-stands-still frozen-vm-has-copy guest-disk-failed guest-disk-full guest-got-disk-error guest-hangs
     guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-hardware
@@ -57,7 +57,7 @@ const NAMES: &str = "
     service-unprotected services-locked snapshots-refused state-lost status-program-fails stopped-vm-runs storage-hangs
     storage-needs-host store-not-writable store-too-new tap-loose too-few-daemons unit-inactive vm-breaks-rule vm-down vm-files-on-one-host
     vm-frozen-by-belay vm-keeps-crashing vm-left-cluster vm-not-stopped vm-ran-twice vm-renamed vm-runs-twice vm-unprotected
-    vms-conflict";
+    vms-conflict witness-fails";
 
 #[test]
 fn no_name_changes_and_none_is_there_twice() {

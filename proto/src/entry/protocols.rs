@@ -23,7 +23,8 @@ crate::since! {
         POWER: WatchdogOutdated { asked }, WallClock { ahead };
         V0_3: Unprotected { domains }, Uuids { vms }, Health(report), Networks(domains), TapPutBack(tap),
             SetAside { vm, text }, Choices { vm, choices };
-        V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims }, Addresses(addresses), ResourceAgent { is_dead };
+        V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims }, Addresses(addresses), ResourceAgent { is_dead },
+            Witness(report);
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }

@@ -302,6 +302,18 @@ V0_3 {
     }
 }
 V0_4 {
+    Fence {
+        HostStillWrites "host-still-writes" Warning "A host is cut off from the cluster, but its heartbeat on the storage advances."
+        HostIsSilent "host-is-silent" Info "The heartbeat of a lost host has stopped on the storage too."
+        HeartbeatUnchecked "heartbeat-unchecked" Notice
+            "Belay cannot check the heartbeat of a lost host on every witness, so it relies on fencing alone."
+        ProofVetoed "proof-vetoed" Error
+            "A host has kept writing its heartbeat after a fence device, its watchdog or an administrator declared it off."
+    }
+    Member {
+        WitnessCreated "witness-created" Info "Belay has created a witness beside the disks of VMs."
+        WitnessRetired "witness-retired" Info "Belay has stopped using a witness that it had created."
+    }
     Service {
         DiskLocked "disk-locked" Warning "A VM cannot start until a lock on its disk is released."
     }

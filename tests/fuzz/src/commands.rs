@@ -56,6 +56,7 @@ fn status() -> Status {
         memory_mib: Some(64_000),
         used_mib: 4096,
         needed_for_quorum: false,
+        heartbeat: None,
         unmanaged_vms: Vec::new(),
     };
     let service = |name: &str| ServiceStatus {
@@ -94,6 +95,7 @@ fn status() -> Status {
         members: vec![member(1, "node1.example.com"), member(2, "node2.example.com"), member(3, "ö€😀")],
         services: vec![service("vm:web1"), service("vm:db")],
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),

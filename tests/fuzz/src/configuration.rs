@@ -105,6 +105,7 @@ fn set(changed: &str, subject: &Subject, attribute: &str, value: &str) {
         Subject::FenceDaemon => ("fence_daemon", None),
         Subject::Totem => ("totem", None),
         Subject::Qdevice => ("qdevice", None),
+        Subject::Witness => ("witness", None),
         Subject::FenceDevice(name) => ("fencedevice", Some(name)),
     };
     // A change of `name` renames the element.

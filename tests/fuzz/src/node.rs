@@ -128,6 +128,7 @@ impl Fed {
                     | Action::Reboot
                     | Action::WatchHealth(_)
                     | Action::Patch
+                    | Action::Witness(_)
                     | Action::RestartHypervisor
                     | Action::KeepWatchdog { .. }
                     | Action::LeaveRing

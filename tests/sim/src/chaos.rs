@@ -9,6 +9,7 @@
 
 pub(crate) mod everyday;
 pub(crate) mod extras;
+mod false_proofs;
 pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;

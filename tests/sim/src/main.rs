@@ -47,6 +47,9 @@ struct Arguments {
     /// Hosts lose networks for guests, hardware and units. By default this is so in some of the seeds.
     #[arg(long)]
     host_health: bool,
+    /// The hosts of all clusters write heartbeats to a witness
+    #[arg(long)]
+    witness: bool,
     /// The cluster has services with addresses, file systems and programs. By default this is so in some of the seeds.
     #[arg(long, conflicts_with = "scenario")]
     services: bool,
@@ -171,6 +174,7 @@ fn run() -> Result<()> {
         wire: arguments.wire,
         definitions: arguments.definitions,
         host_health: arguments.host_health,
+        witness: arguments.witness.then_some(true),
         services: arguments.services.then_some(true),
         long_queues: arguments.long_queues,
         lasting: arguments.lasting,
@@ -315,6 +319,7 @@ fn make_variables(options: &Options) -> String {
         (options.protocol != Software::this_build().newest).then(|| format!("PROTOCOL={}", options.protocol.0)),
         (options.services == Some(true)).then(|| "SERVICES=1".to_owned()),
         options.definitions.then(|| "DEFINITIONS=1".to_owned()),
+        (options.witness == Some(true)).then(|| "WITNESS=1".to_owned()),
         options.host_health.then(|| "HOST_HEALTH=1".to_owned()),
         options.long_queues.then(|| "LONG_QUEUES=1".to_owned()),
     ];

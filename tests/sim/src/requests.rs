@@ -44,11 +44,11 @@ impl Sim {
 
     /// Treats `belay ack-fence` as proof that the host is off, and excuses the second copies that follow if it is not.
     ///
-    /// The confirmation is the administrator's responsibility. But if Belay still sees the host in the ring, it must
-    /// refuse, so nothing is excused.
+    /// The confirmation is the administrator's responsibility. But if Belay still sees the host in the ring or on the
+    /// witness, it must refuse, so nothing is excused.
     fn believe_administrator(&mut self, through: NodeId, node: NodeId, storage_cut_off: bool) {
         if self.hosts.get(&node).is_some_and(|h| h.powered) {
-            if !storage_cut_off && self.sees_in_ring(through, node) {
+            if !storage_cut_off && self.sees_in_ring(through, node) || self.writes_heartbeats(node) {
                 return;
             }
             self.exempt_from_single_copy(node);

@@ -24,7 +24,7 @@ use belay_engine::life::{self, Phase, StartWhen};
 use belay_engine::mutant::Mutant;
 use belay_engine::state::membership::record::NodeState;
 use belay_engine::state::services::record::{ExtraCopy, Moves, ServiceRecord};
-use belay_proto::{NodeId, Protocol, Software};
+use belay_proto::{FeatureGate, NodeId, Protocol, Software};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -50,6 +50,8 @@ pub struct Options {
     pub long_queues: bool,
     /// Whether the cluster has resource groups as well as VMs. If `None`, the seed decides.
     pub services: Option<bool>,
+    /// Whether the hosts write heartbeats to a witness. If `None`, the seed decides.
+    pub witness: Option<bool>,
     /// The cluster keeps the definitions of its VMs, and administrators change them. Otherwise the seed decides.
     pub definitions: bool,
     /// Use fabric fencing instead of power fencing. Otherwise the seed decides.
@@ -76,6 +78,7 @@ impl Default for Options {
             unguarded: false,
             long_queues: false,
             services: None,
+            witness: None,
             definitions: false,
             switch: false,
             host_health: false,
@@ -149,6 +152,11 @@ pub(crate) const STAYS_CONVERGED_MS: u64 = 45_000;
 /// The name by which the shrinker leaves the watchdogs out.
 const WATCHDOGS: &str = "watchdogs";
 
+fn has_witness(seed: u64, options: &Options) -> bool {
+    let is_drawn = || Extra::draw(seed, &options.cut).0.contains(&Extra::Witness);
+    options.protocol.has(FeatureGate::WitnessesVeto) && options.witness.unwrap_or_else(is_drawn)
+}
+
 /// Builds the cluster of a seed. Also returns its lasting faults, and the names of what the shrinker can leave out.
 fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'static str>) {
     let (extras, names) = Extra::draw(seed, &options.cut);
@@ -192,6 +200,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     sim.disk_locks.lease_ms =
         extras.contains(&Extra::DiskLocks).then(|| Rng::new(seed.rotate_left(7)).range(10_000, 90_000));
     sim.plan_upgrades(&mut Rng::new(!seed));
+    if has_witness(seed, options) {
+        sim.begin_with_witness(seed);
+    }
     // An upgrade cannot complete while a host stays broken.
     let lasting = if sim.upgrades { None } else { LastingFaults::draw(seed, &sim.shape, options) };
     let failure_rates =
@@ -268,6 +279,8 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
             sim.repeat_an_answered_request();
             if has(Extra::Patch) {
                 sim.live_with_patch();
+            } else if has_witness(seed, options) && !has(Extra::Maintenance) {
+                sim.declare_a_running_host_off(rng);
             }
         }
     }

@@ -96,6 +96,8 @@ pub struct ClusterSpec {
     pub two_node: bool,
     /// A quorum device breaks the tie between two hosts, and lets a host that boots alone have quorum.
     pub quorum_device: bool,
+    /// Whether the hosts write heartbeats to a witness.
+    pub witness: bool,
     /// The hosts without a fence method.
     pub unfenceable: Vec<u32>,
     /// Fabric fencing: a switch cuts hosts off from their storage, and no device powers them off.
@@ -142,6 +144,7 @@ impl ClusterSpec {
             hosts,
             two_node: hosts == 2,
             quorum_device: false,
+            witness: false,
             unfenceable: Vec::new(),
             fabric_fencing: false,
             onboard_bmcs: Vec::new(),
@@ -204,6 +207,9 @@ impl ClusterSpec {
         }
         if self.quorum_device {
             text.push_str("  <qdevice host=\"arbiter\"/>\n");
+        }
+        if self.witness {
+            let _ = writeln!(text, "  <witness{}/>", crate::world::witness::ATTRIBUTES);
         }
         if !self.fence_daemon.is_empty() {
             let _ = writeln!(text, "  <fence_daemon{}/>", self.fence_daemon);

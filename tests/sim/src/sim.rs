@@ -33,12 +33,14 @@ use crate::world::ring::{Delivery, Link, SimRing};
 use crate::world::virsh_migration::VirshMigration;
 use crate::world::vm_executor::{VmExecutor, VmExecutorEvent};
 use crate::world::watchdog::SimWatchdog;
+use crate::world::witness::{Record, SimWitness, WitnessEvent, WitnessFault};
 use belay_engine::node::{Event, Node};
 use belay_engine::state::State;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{EntryPayload, Request};
 use belay_proto::ring::{RingId, RingMessage};
+use belay_proto::witness::service::News;
 use belay_proto::{Index, NodeId, RequestId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -69,6 +71,7 @@ pub(crate) enum DaemonEvent {
     VmExecutor(Box<VmExecutorEvent>),
     ResourceExecutor(Box<ResourceExecutorEvent>),
     Fence(Box<FenceExecutorEvent>),
+    Witness(Box<News>),
 }
 
 #[derive(Debug)]
@@ -79,6 +82,7 @@ pub(crate) enum HostEvent {
     /// The shutdown is complete, and the host powers off.
     Halt,
     PatchUnit,
+    Witness(WitnessEvent),
     Hypervisor(HypervisorEvent),
     /// An event for one process of the resource agent. `ends` identifies it by the number of processes before it.
     ResourceAgent {
@@ -97,6 +101,9 @@ pub(crate) enum WorldEvent {
     LeaseExpires,
     /// A watchdog's timeout has passed since the feeding with this number. Ignored if it has been fed again.
     NotFed(NodeId, u64),
+    HeartbeatLands(Box<Record>),
+    /// The witness fails, or works again.
+    WitnessFails(Option<WitnessFault>),
     Thaw(NodeId),
     ThawDaemon(NodeId, u64),
     /// Corosync was told to stop, and its wait for the daemon's consent has timed out.
@@ -265,6 +272,7 @@ pub struct Sim {
     pub(crate) local_state: LocalState,
     pub(crate) patching: Patching,
     pub(crate) disk_locks: DiskLocks,
+    pub(crate) witness: SimWitness,
 }
 
 impl Sim {
@@ -341,6 +349,7 @@ impl Sim {
             local_state: LocalState::default(),
             patching: Patching::default(),
             disk_locks: DiskLocks::default(),
+            witness: SimWitness::new(seed),
         }
     }
 
@@ -414,7 +423,7 @@ impl Sim {
         let Some((at, event)) = self.queue.pop() else { return false };
         self.now = self.now.max(at);
         self.trace.mix(at);
-        let changes_the_world = matches!(event, SimEvent::World(ref what) if !matches!(what, WorldEvent::NotFed(..)));
+        let changes_the_world = matches!(event, SimEvent::World(ref what) if !matches!(what, WorldEvent::NotFed(..) | WorldEvent::HeartbeatLands(_)));
         self.dispatch(event);
         if changes_the_world || self.now >= self.facts.next_look_ms {
             self.note_troubles();
@@ -439,6 +448,7 @@ impl Sim {
                         self.shut_down(host, (self.chaos.is_some() || self.after_faults).then_some(20_000))
                     }
                     HostEvent::PatchUnit => self.patch_unit_runs(host),
+                    HostEvent::Witness(event) => self.witness_event(host, event),
                     HostEvent::Halt => self.halt(host),
                     HostEvent::Hypervisor(event) => self.hypervisor_event(host, event),
                     HostEvent::ResourceAgent { ends, what } => self.resource_agent_event(host, ends, what),
@@ -479,6 +489,7 @@ impl Sim {
                 if self.daemon(host).is_some_and(|daemon| daemon.timer_generation == generation) {
                     self.node_event(host, Event::Timer);
                     self.read_sensors(host);
+                    self.connect_witness_service(host);
                 }
             }
             DaemonEvent::Report => {
@@ -494,6 +505,11 @@ impl Sim {
             }
             DaemonEvent::VmExecutor(event) => self.service_executor_event(host, *event),
             DaemonEvent::ResourceExecutor(event) => self.resource_executor_event(host, *event),
+            DaemonEvent::Witness(news) => {
+                self.node_event(host, Event::Witness(*news));
+                // The steps limit the length of a run, and routine reads should not shorten it.
+                self.steps = self.steps.saturating_sub(1);
+            }
             DaemonEvent::Fence(event) => self.fence_event(host, *event),
         }
     }

@@ -26,3 +26,4 @@ pub(crate) mod storage_faults;
 pub(crate) mod virsh_migration;
 pub(crate) mod vm_executor;
 pub(crate) mod watchdog;
+pub(crate) mod witness;

@@ -60,13 +60,14 @@ impl Place {
     fn plays(&self, mutant: Option<Mutant>, unguarded: bool) -> Option<String> {
         match self {
             Self::Seed(seed, hosts) => {
-                // Scenarios show the mutants of services.
+                // Scenarios show the mutants of services and of the witness.
                 let options = Options {
                     steps: STEPS,
                     mutant,
                     hosts: *hosts,
                     unguarded,
                     services: Some(false),
+                    witness: Some(false),
                     ..Options::default()
                 };
                 let report = run_seed(*seed, &options);
@@ -247,7 +248,12 @@ fn a_guard_stops_each_wrong_decision_of_the_engine() {
 
 #[test]
 fn a_failed_run_is_shrunk_and_can_be_run_again() {
-    let options = Options { mutant: Some(Mutant::StartWithoutNewEpoch), services: Some(false), ..Options::default() };
+    let options = Options {
+        mutant: Some(Mutant::StartWithoutNewEpoch),
+        services: Some(false),
+        witness: Some(false),
+        ..Options::default()
+    };
     let seed = (0..100).find(|seed| Place::Seed(*seed, None).breaks(options.mutant).is_some()).unwrap();
     let options = Options { unguarded: true, ..options };
     let whole = run_seed(seed, &options);

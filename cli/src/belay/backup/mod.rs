@@ -4,6 +4,7 @@
 mod disks;
 mod format;
 mod new_hosts;
+mod old_heartbeats;
 mod old_hosts;
 mod previous;
 mod restore;

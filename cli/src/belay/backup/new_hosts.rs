@@ -6,8 +6,8 @@ use crate::shared::console::Failure;
 use belay_config::parse_xml;
 use roxmltree::{Document, Node};
 
-/// The elements that describe hosts and their network.
-const HOST_ELEMENTS: [&str; 5] = ["clusternodes", "fencedevices", "cman", "totem", "qdevice"];
+/// The elements that describe hosts and their network. Two clusters cannot share a witness.
+const HOST_ELEMENTS: [&str; 6] = ["clusternodes", "fencedevices", "cman", "totem", "qdevice", "witness"];
 
 /// The saved text, with its `HOST_ELEMENTS` replaced by those of the `current` text.
 pub(super) fn replace(saved: &str, current: &str) -> Result<String, Failure> {

@@ -5,7 +5,7 @@
 //! with the configuration, so a restore takes effect completely or not at all.
 
 use super::summary::Summary;
-use super::{disks, format, new_hosts, old_hosts};
+use super::{disks, format, new_hosts, old_heartbeats, old_hosts};
 use crate::shared::config::change::{ActiveConfig, Approval};
 use crate::shared::config::difference::{Named, difference};
 use crate::shared::config::secret_files;
@@ -98,6 +98,9 @@ pub(in crate::belay) fn restore(socket: &Path, options: &Restore, console: &mut 
     let old = findings::valid("the saved cluster.conf", &saved.config)?;
     let in_files = adapt(socket, &mut saved, &active, version, options, console)?;
     let (_, status) = connect(socket)?;
+    if !options.disabled {
+        old_heartbeats::refuse_if_alive((&old, &saved), &in_files, options.ignore_old_hosts, console)?;
+    }
     if !options.disabled && !options.ignore_old_hosts {
         old_hosts::refuse_if_alive(&old, &active.cluster, &status, console)?;
     }

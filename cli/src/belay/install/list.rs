@@ -64,6 +64,7 @@ const DATA: &[Embedded] = embed![
     "systemd/belay-resources.service.in" => "UNITDIR/",
     "systemd/belay-shutdown.service.in" => "UNITDIR/",
     "systemd/belay-watchdog-driver.service.in" => "UNITDIR/",
+    "systemd/belay-witness.service.in" => "UNITDIR/",
     "systemd/belayd.service.in" => "UNITDIR/",
     "packaging/monitoring/alerts.yml" => "SHAREDIR/belay/",
     "systemd/belay-metrics.socket" => "UNITDIR/",

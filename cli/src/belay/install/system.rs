@@ -15,7 +15,7 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(600);
 
 /// The units to stop, in order. `belay-patch.service` is omitted, because it may be running the package manager.
-const UNITS: [&str; 8] = [
+const UNITS: [&str; 9] = [
     "belayd.service",
     "belay-firewall.service",
     "belay-notify.service",
@@ -24,6 +24,7 @@ const UNITS: [&str; 8] = [
     "belay-resources.service",
     "belay-metrics.socket",
     "belay-watchdog-driver.service",
+    "belay-witness.service",
 ];
 
 pub(super) fn has_systemd() -> bool {
@@ -86,7 +87,7 @@ pub(super) fn restart_daemons() -> Result<bool, Failure> {
     // systemd would keep `belayd` down for all that time, and the other hosts could fence this one.
     systemctl(&["try-restart", "belay-resources.service"])?;
     let was_running = is_active("belayd.service");
-    systemctl(&["try-restart", "belayd.service", "belay-firewall.service"])?;
+    systemctl(&["try-restart", "belayd.service", "belay-firewall.service", "belay-witness.service"])?;
     Ok(was_running)
 }
 

@@ -8,6 +8,7 @@ use crate::shared::times::clock;
 use belay_proto::alarm::Alarm;
 use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::failover::{Failover, Outage};
+use belay_proto::history::{EventName, HistoryEvent};
 use belay_proto::kinds::{Kinds, probable_fate};
 use belay_proto::serving::Serving;
 use belay_proto::text::word;
@@ -146,6 +147,10 @@ pub(super) fn about_incident(
             Some(request) => writeln!(details, "{request}{at}. It left the cluster{words}"),
             None => writeln!(details, "{} failed{at}{words}", host.name),
         };
+        // The detail of a host that is still lost says this already.
+        if host.state != MemberState::Lost {
+            details.push_str(&describe_heartbeat(host, incident, failovers).unwrap_or_default());
+        }
     }
     let alone = incident.services.iter().filter(|(_, trouble)| trouble.with_host.is_none());
     for (name, trouble) in alone.clone().take(LISTED) {
@@ -302,4 +307,17 @@ fn action(service: &ServiceStatus) -> Option<String> {
 fn name_of(node: Option<NodeId>, status: &Status) -> String {
     let members = members_by_id(status);
     node.and_then(|node| members.get(&node).copied()).unwrap_or("an unknown host").to_owned()
+}
+
+/// What the host's heartbeat first showed after this loss, which tells a failed network from a failed host.
+fn describe_heartbeat(host: &MemberStatus, incident: &Incident, failovers: &[Failover]) -> Option<String> {
+    let lost_at = *incident.hosts.get(&host.id)?;
+    let events = failovers.iter().flat_map(|failover| &failover.events);
+    let words = |event: &HistoryEvent| match event.name? {
+        EventName::HostStillWrites => Some((event.id, "was cut off, and still wrote to the storage")),
+        EventName::HostIsSilent => Some((event.id, "was silent everywhere, also on the storage")),
+        _ => None,
+    };
+    let (_, first) = events.filter(|it| it.node == Some(host.id) && it.time >= lost_at).filter_map(words).min()?;
+    Some(format!("{} {first}.\n", host.name))
 }

@@ -59,6 +59,7 @@ fn status_of(state: &State, me: u32, events: &[HistoryEvent]) -> Status {
         members: state.member_statuses(me),
         services: state.service_statuses(),
         quorum_device: None,
+        witnesses: Vec::new(),
         rights: belay_proto::control::Rights::Read,
         forecast: None,
         alarms: alarms.iter().map(|alarm| alarm.text.clone()).collect(),

@@ -129,6 +129,7 @@ fn status_of(state: &State) -> Status {
         members: state.member_statuses(no_node),
         services: state.service_statuses(),
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: Vec::new(),
         alarm_details: Vec::new(),

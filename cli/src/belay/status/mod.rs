@@ -9,7 +9,7 @@ use crate::shared::names::members_by_id;
 use crate::shared::tables::{Colour, Urgency, alarm_paint, members, paint, running, services, unmanaged_vms, urgency};
 use crate::shared::times::rough;
 use crate::shared::warning;
-use crate::shared::{compat, planned};
+use crate::shared::{compat, planned, witness};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{Phase, ServiceStatus, Status};
 use belay_proto::kinds::Kinds;
@@ -185,6 +185,11 @@ fn heading(status: &Status, names: &BTreeMap<NodeId, &str>, console: &Console) -
         let _ = writeln!(out, "{}", paint(&forecast::line(status, forecast), Colour::Attention, colour));
     }
     if let Some(line) = planned::line(status) {
+        let _ = writeln!(out, "{}", paint(&line, Colour::Attention, colour));
+    }
+    let without = witness::hosts_without_heartbeat(status).join(", ");
+    if status.quorate && status.witnesses.iter().any(|it| it.shared) && !without.is_empty() {
+        let line = format!("No heartbeat on the shared storage from {without}; see: belay witness status");
         let _ = writeln!(out, "{}", paint(&line, Colour::Attention, colour));
     }
     if let Some(warning) = warning::disarmed(status) {

@@ -32,6 +32,7 @@ fn member(id: u32, state: MemberState, detail: &str) -> MemberStatus {
         memory_mib: Some(64_000),
         used_mib: if id == 1 { 36_864 } else { 28_672 },
         needed_for_quorum: false,
+        heartbeat: None,
         unmanaged_vms: Vec::new(),
     }
 }
@@ -87,6 +88,7 @@ fn view() -> View {
         ],
         services: (1..=20).map(service).collect(),
         quorum_device: None,
+        witnesses: Vec::new(),
         forecast: None,
         alarms: vec![NOT_FENCED.to_owned()],
         alarm_details: vec![AlarmKind::HostNotFenced.alarm(NOT_FENCED).on(["node3.example.com"])],

@@ -6,14 +6,20 @@
 //! VM's name.
 
 use crate::shared::config::versions::Versions;
-use crate::shared::console::{Console, Failure};
+use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::connect;
 use crate::shared::names::host_name;
 use crate::shared::signs_of_life;
-use belay_proto::ServiceName;
+use crate::shared::witness::saved_setup;
+use crate::shared::witness::watch::{self, Changes};
+use belay_config::Cluster;
+use belay_config::model::{Node, WitnessUse};
 use belay_proto::control::Status;
 use belay_proto::hook::{ALONE, PERMITS, file, until};
 use belay_proto::text::word;
+use belay_proto::witness::service::{Setup, WRITES};
+use belay_proto::{NodeId, ServiceName};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -100,8 +106,46 @@ fn check_other_hosts(
     let own = status.map(|status| status.node).or_else(|| Some(cluster.node_named(&host_name())?.id));
     let is_absent = |id| Some(id) != own && in_ring.clone().all(|member| member.id != id);
     let others = Vec::from_iter(cluster.nodes.values().filter(|host| is_absent(host.id)));
-    refuse_for(signs_of_life::ping(&cluster, &others, console)?)?;
+    let answering = signs_of_life::ping(&cluster, &others, console)?;
+    // A host that writes its heartbeat may have had the VM when this host last had quorum, or may have got it since
+    // together with other absent hosts. No option overrides that.
+    let changes = heartbeats(&cluster, console);
+    let votes = |hosts: &[&Node]| hosts.iter().map(|host| u64::from(host.votes)).sum::<u64>();
+    let may_be_quorate = 2 * votes(&others) >= votes(&Vec::from_iter(cluster.nodes.values()));
+    let writers = others.iter().filter(|host| changes.contains_key(&host.id));
+    let names = Vec::from_iter(writers.clone().map(|host| host.name.clone()));
+    if writers.clone().any(|host| changes.get(&host.id) == Some(&true) && (may_be_quorate || may_run(host.id))) {
+        return Err(Failure::of(format!(
+            "the VM may be running elsewhere, because these hosts still write their heartbeats to the shared storage: \
+             {}. Repair the cluster (see: belay doctor), or power them off",
+            names.join(", ")
+        )));
+    }
+    refuse_for(if answering.is_empty() { names } else { answering })?;
     signs_of_life::read_devices(&cluster, &others, console).map(drop)
+}
+
+/// The hosts whose slots change on the witnesses that this host used last, each with whether the records are signed.
+/// Anybody can write unsigned ones, so they must not block this command for good.
+fn heartbeats(cluster: &Cluster, console: &mut Console) -> BTreeMap<NodeId, bool> {
+    let setup = if cluster.witness.usage == WitnessUse::Never { None } else { saved_setup() };
+    let Some(Setup { witnesses, key, slots, .. }) = setup else { return BTreeMap::new() };
+    let mut hosts = BTreeMap::new();
+    for (witness, changes) in
+        witnesses.iter().zip(watch::changes(&witnesses, Some(&key), watch::duration(cluster.totem.token_ms)))
+    {
+        match changes {
+            Ok(Changes { signed, other }) => {
+                for (host, slot) in slots.iter().filter(|(_, slot)| signed.contains(slot) || other.contains(slot)) {
+                    *hosts.entry(*host).or_default() |= signed.contains(slot);
+                }
+            }
+            Err(fault) => {
+                console.print_error(&plain(&format!("warning: cannot check the witness {}: {fault}", witness.path)))
+            }
+        }
+    }
+    hosts
 }
 
 fn permit(run: &Path, name: &str) -> io::Result<()> {
@@ -109,5 +153,7 @@ fn permit(run: &Path, name: &str) -> io::Result<()> {
     let folder = run.join(PERMITS);
     let permit = file(&folder, name).ok_or(io::ErrorKind::InvalidFilename)?;
     fs::create_dir_all(folder)?;
+    // This boot may never have had quorum, but with a running VM it needs a heartbeat.
+    fs::write(run.join(WRITES), "")?;
     fs::write(permit, format!("{until} {ALONE}\n"))
 }

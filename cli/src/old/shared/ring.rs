@@ -113,6 +113,7 @@ impl Ring {
             memory_mib: None,
             used_mib: 0,
             needed_for_quorum: false,
+            heartbeat: None,
             unmanaged_vms: Vec::new(),
         };
         Status {
@@ -130,6 +131,7 @@ impl Ring {
             services: Vec::new(),
             locked: false,
             disarmed: None,
+            witnesses: Vec::new(),
             quorum_device: belay_config::corosync::quorum_device(conf)
                 .map(|host| QuorumDevice { host: host.to_owned(), votes: self.device_votes > 0 }),
             forecast: None,

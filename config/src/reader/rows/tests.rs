@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// A cluster with each element. `@NAME@` stands for more attributes of the element.
 const CONF: &str = "<cluster name='c' config_version='1'><cman @cman@/><totem @totem@/><fence_daemon @fence_daemon@/>
-    <qdevice host='q'/><notifications/><fencedevices><fencedevice name='f' agent='fence_x'/></fencedevices>
+    <qdevice host='q'/><witness @witness@/><notifications/><fencedevices><fencedevice name='f' agent='fence_x'/></fencedevices>
     <clusternodes>
       <clusternode name='n1' nodeid='1' @clusternode@>
         <altname name='m1'/><fence><method name='m'><device name='f'/></method></fence>

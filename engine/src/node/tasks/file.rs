@@ -104,6 +104,11 @@ impl ConfigFile {
         if replica.own_file().is_none() || !replica.term_is_open() {
             return;
         }
+        // The file is offered once in each term. If it removes a lost host, it would be refused while the members are
+        // still reading that host's heartbeat.
+        if replica.state().overview().awaits_readings() {
+            return;
+        }
         let (term, online) = (replica.state().term(), replica.state().online().count());
         let before = self.offered_in.replace((term, online));
         if before.is_some_and(|(offered, were_online)| offered == term && were_online >= online) {

@@ -21,11 +21,13 @@ mod ring_stop;
 pub(super) mod storage;
 mod ticks;
 mod votes;
+mod witness;
 
 use super::replica::{Observer, Replica};
 use super::{Now, Step};
 use crate::state::State;
 use belay_proto::entry::{Departure, Entry, EntryPayload};
+use belay_proto::witness::Report;
 pub(super) use requests::ClientRequest;
 
 /// The private state of each task.
@@ -48,6 +50,7 @@ pub(super) struct NodeTasks {
     pub(super) heartbeat: heartbeat::Heartbeat,
     pub(super) ticks: ticks::Ticks,
     pub(super) drivers: drivers::Drivers,
+    pub(super) witness: witness::WitnessTask,
 }
 
 impl NodeTasks {
@@ -70,12 +73,18 @@ impl NodeTasks {
             heartbeat: heartbeat::Heartbeat::new(now),
             ticks: ticks::Ticks::new(now),
             drivers: Default::default(),
+            witness: Default::default(),
         }
     }
 
     /// The earliest deadline of any task. For those that are not listed, the next heartbeat is soon enough.
     pub(super) fn due_ms(&self, replica: &Replica) -> u64 {
-        let sooner = [self.requests.due_ms(replica), self.lease.due_ms(replica), self.ticks.due_ms(replica)];
+        let sooner = [
+            self.requests.due_ms(replica),
+            self.lease.due_ms(replica),
+            self.ticks.due_ms(replica),
+            self.witness.due_ms(),
+        ];
         sooner.into_iter().flatten().fold(self.heartbeat.due_ms(), u64::min)
     }
 }
@@ -87,6 +96,7 @@ impl Observer for NodeTasks {
 
     fn term_opened(&mut self, replica: &Replica, step: &mut Step) {
         self.drivers.term_opened();
+        self.witness.term_opened(step);
         self.ticks.clear_under_way();
         self.ring_stop.tell_that_ring_runs(replica, step);
     }
@@ -97,6 +107,7 @@ impl Observer for NodeTasks {
             EntryPayload::Silent { node, .. } if node == me => heartbeat::answer_silence_report(replica, step),
             EntryPayload::Tick if entry.from == me => self.ticks.clear_under_way(),
             EntryPayload::Leave { how: Departure::RingStops } if entry.from == me => self.ring_stop.announced(replica),
+            EntryPayload::Witness(Report::Read(_)) if entry.from == me => self.witness.own_reading_applied(),
             _ => {}
         }
     }

@@ -2,10 +2,12 @@
 //!
 //! The confirmation serves as the proof (invariant S2), so a mistaken one would start the host's VMs a second time. It
 //! is therefore checked against the same signs of life as the report of a fence device. The state checks that the host
-//! has left the corosync ring. Ping needs I/O, so the daemon that receives the request does that beforehand.
+//! has left the corosync ring, and that its heartbeat on the storage has stopped. Ping needs I/O, so the daemon that
+//! receives the request does that beforehand.
 
 use super::proof::FencedProof;
 use super::silence::{Claim, NoSignOfLife};
+use super::veto::{HeldAcknowledgement, acknowledgement_deadline};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
@@ -61,8 +63,16 @@ impl State {
         };
         let claim = if storage_cut_off { Claim::CutOff } else { Claim::Off };
         let Some(silence) = NoSignOfLife::of(&self.context, &self.membership, node, claim) else {
-            let reason = self.evidence_against_off(node).unwrap_or_default();
-            return self.answer(id, Code::Invalid, reason);
+            if claim == Claim::Off
+                && let Some(reason) = self.evidence_against_off(node)
+            {
+                return self.answer(id, Code::Invalid, reason);
+            }
+            // Only the witness objects. The administrator may have pulled the plug a moment ago, so wait for its verdict.
+            let until = acknowledgement_deadline(&self.context);
+            let held = HeldAcknowledgement { node, by: by.to_owned(), storage_cut_off, until };
+            self.fencing.held_acknowledgements.insert(id.clone(), held);
+            return;
         };
         match node_state {
             NodeState::Online | NodeState::Leaving { .. } | NodeState::Down(_) | NodeState::Left { stopped: true } => {

@@ -78,7 +78,7 @@ impl Fencing {
 }
 
 /// A host that still responds this long after "off" has not been powered off.
-pub(super) fn silent_within(config: &Cluster) -> Span {
+pub(crate) fn silent_within(config: &Cluster) -> Span {
     Span(SILENT_WITHIN.0 + 3 * u64::from(config.totem.token_ms))
 }
 

@@ -67,12 +67,15 @@ impl State {
             ),
             _ => (false, None),
         };
+        if says_off && !is_running && self.veto_report(from, node, number, outcome) {
+            return;
+        }
         let is_by_fallback = self.is_by_fallback(node, outcome);
         let silence = NoSignOfLife::of(
             &self.context,
             &self.membership,
             node,
-            if is_running { Claim::CutOff } else { Claim::Off },
+            if is_running { Claim::FabricFenced } else { Claim::Off },
         );
         let context = &mut self.context;
         match outcome {
@@ -171,6 +174,7 @@ impl State {
             || self.services.on(host).any(waits)
             || self.services.with(IndexKey::InDoubt).any(waits)
             || self.overview().waits_for_renamed(host)
+            || self.overview().heartbeat_holds_first_start(host)
     }
 
     /// Records that an absent host is proven down, and releases its services.

@@ -8,8 +8,8 @@
 //! 2. One member makes an attempt: it tries the victim's fence methods in order, and also waits for the victim's
 //!    watchdog if that is armed. If the attempt fails or the member leaves, another attempt follows, with the members
 //!    taking turns (`plan/fencing.rs`). There is no limit on attempts, and other hosts' services are not held up.
-//! 3. A reported success is checked against signs of life (`silence.rs`), and becomes a [`FencedProof`]. Every way to
-//!    obtain one is a constructor in [`proof`].
+//! 3. A reported success is checked against signs of life (`silence.rs`, `veto.rs`), and becomes a [`FencedProof`].
+//!    Every way to obtain one is a constructor in [`proof`].
 //! 4. The proof releases the victim's services for placement. Powering the host on again is separate work
 //!    (`switch_on.rs`), which no service waits for.
 //!
@@ -41,6 +41,7 @@ mod switch_on;
 pub(crate) mod switch_on_request;
 mod unfencing;
 pub(crate) mod unproven;
+mod veto;
 pub mod victim;
 pub mod watchdog;
 mod wrong_devices;
@@ -95,6 +96,9 @@ pub(crate) struct Fencing {
     /// The methods, by host and name, that have not reported "on" since their outlets changed (`new_outlets.rs`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unverified: BTreeSet<(NodeId, String)>,
+    /// The confirmations of administrators that wait for the host's heartbeat to stop (`veto.rs`).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    held_acknowledgements: BTreeMap<RequestId, veto::HeldAcknowledgement>,
 }
 
 impl Fencing {
@@ -467,6 +471,7 @@ impl Fencing {
         }
         let failed = format!("fencing failed {}", faults::times(victim.failures));
         Some(match (&victim.attempt, &victim.last_failure) {
+            _ if victim.held.is_some() => "reported as off, but that counts only once its heartbeat stops".to_owned(),
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
             _ if self.quorum_grace_until(context, membership, node).is_some() => format!(
                 "has {} to rejoin after quorum was regained; to fence it now, run: belay fence {}",
@@ -515,5 +520,5 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
 }
 
 belay_proto::since! {
-    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; V0_4: unverified; }
+    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; V0_4: unverified, held_acknowledgements; }
 }

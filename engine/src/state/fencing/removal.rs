@@ -36,6 +36,13 @@ impl State {
                 NodeState::Lost { .. } if is_silent => format!(
                     "first fence it with belay fence {name}, or confirm that it is off with belay ack-fence {name}"
                 ),
+                NodeState::Lost { .. } if !self.membership.is_in_ring(id) => {
+                    match self.context.pulse(&self.membership, id) {
+                        Some(_) => "it still writes its heartbeat to the shared storage, so first power it off",
+                        None => "the members are still reading its heartbeat, so try again in a few seconds",
+                    }
+                    .to_owned()
+                }
                 NodeState::Lost { .. } => {
                     "it is still in the corosync ring, so first start belayd there or switch the host off".to_owned()
                 }

@@ -15,8 +15,10 @@ use belay_proto::{FeatureGate, NodeId};
 pub(in crate::state) enum Claim {
     /// It has no power, or was reset.
     Off,
-    /// It may be running, but cannot write to the storage. Being in the ring does not contradict that.
+    /// It may be running, but cannot write to any shared storage. Being in the ring does not contradict that.
     CutOff,
+    /// A fence device has closed its access to the disks of its VMs. It may be running, and still reach a witness.
+    FabricFenced,
 }
 
 /// A token showing that nothing the cluster knows contradicts a claim about a host.
@@ -28,6 +30,7 @@ impl NoSignOfLife {
     pub(in crate::state) fn of(context: &Context, membership: &Membership, node: NodeId, claim: Claim) -> Option<Self> {
         let answers =
             claim == Claim::Off && membership.is_in_ring(node) && !mutant::is(Mutant::RingMemberIsConfirmedOff);
-        (!answers || !context.has(FeatureGate::ProofsYieldToSignsOfLife)).then_some(Self(()))
+        let may_write = claim != Claim::FabricFenced && context.witness_objects(membership, node);
+        (!may_write && (!answers || !context.has(FeatureGate::ProofsYieldToSignsOfLife))).then_some(Self(()))
     }
 }

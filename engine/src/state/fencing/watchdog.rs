@@ -53,9 +53,10 @@ impl Watchdog {
     }
 }
 
-/// How long after the start of an attempt a lost host has certainly self-fenced. `None` without an armed watchdog.
+/// How long after the start of an attempt a lost host has certainly self-fenced. `None` without an armed watchdog, or if
+/// that is known not to work.
 pub(crate) fn reset_within(record: &NodeRecord) -> Option<Span> {
-    let timeout = record.watchdog.timeout?;
+    let timeout = if record.past_fencing.watchdog_failed { None } else { record.watchdog.timeout }?;
     // Add one percent for drift between the two hosts' clocks.
     let differ = timeout.0 / 100;
     Some(Span(timeout.0.saturating_add(FED_WITHIN.0 + MARGIN.0 + differ)))

@@ -37,7 +37,8 @@ impl<'a> Evidence<'a> {
         };
         Self {
             entry,
-            proven: proven(state, entry),
+            // Any entry can release a claim that waited for the witness.
+            proven: proven(state, entry).into_iter().chain(state.held_claims().map(|(node, _)| node)).collect(),
             node_states: state.membership.iter().map(|(id, node)| (id, node.node_state.clone())).collect(),
             victims: state.fencing.victims().map(|(id, victim)| (id, victim.clone())).collect(),
             of_this_boot,

@@ -1,4 +1,5 @@
-//! Copies a snapshot without its secrets: passwords in the configuration, VM definitions, and the local state of VMs.
+//! Copies a snapshot without its secrets: passwords in the configuration, VM definitions, the local state of VMs, and
+//! the key of the heartbeats.
 //!
 //! It makes a single pass over the JSON text, because a parsed tree of values would take ten times as much memory. It
 //! descends only into the objects on the paths to secrets, and copies everything else verbatim.
@@ -44,8 +45,10 @@ impl<'a> Copier<'a> {
             ["state", "services", "records", _, "started_with"] => self.replace(&()),
             // The state of a TPM contains keys.
             ["state", "belongings"] => self.replace(&AllLocalState::default()),
+            ["state", "context", "witnesses", "key"] => self.replace(&()),
             []
             | ["state"]
+            | ["state", "context", "witnesses"]
             | ["state", "context" | "services"]
             | ["state", "services", "records"]
             | ["state", "services", "records", _] => self.object(),
@@ -116,7 +119,7 @@ mod tests {
     use super::*;
 
     const SNAPSHOT: &str = concat!(
-        r#"{"protocol":9,"state":{"term":1,"context":{"config_text":"<cluster><!--secret--></cluster>","locked":false},"#,
+        r#"{"protocol":9,"state":{"term":1,"context":{"config_text":"<cluster><!--secret--></cluster>","witnesses":{"key":"secret"}},"#,
         r#""services":{"records":{"vm:\"ä":{"started_with":"secret","home":null},"vm:b":{}},"retired":0},"#,
         r#""definitions":{"records":{"vm:b":{"text":"secret"}}},"belongings":{"vm:b":"secret"},"checks":[1,{"a":"}"}]}}"#
     );

@@ -3,7 +3,7 @@
 use belay_proto::entry::{EntryPayload, FenceOutcome, Observation, WorkOutcome};
 
 /// All values that [`kind`] returns.
-pub(crate) const KINDS: [&str; 94] = [
+pub(crate) const KINDS: [&str; 95] = [
     "acknowledge fencing",
     "arm",
     "carried",
@@ -98,12 +98,14 @@ pub(crate) const KINDS: [&str; 94] = [
     "cancel the migration of",
     "patch",
     "report on the patch run",
+    "witness",
 ];
 
 /// The kind of an entry. A new kind does not compile until it is added here, and then to the generator.
 pub(crate) fn kind(what: &EntryPayload) -> &'static str {
     match what {
         EntryPayload::View(_) => "view",
+        EntryPayload::Witness(_) => "witness",
         EntryPayload::Config { .. } => "config",
         EntryPayload::Request { request, .. } => request.verb(),
         EntryPayload::Outcome { outcome, .. } => match outcome {

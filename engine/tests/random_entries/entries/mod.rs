@@ -6,6 +6,7 @@
 mod hosts;
 pub(crate) mod kinds;
 mod resource_groups;
+mod witness;
 
 use super::written::{Dice, NONSENSE, file};
 use belay_engine::state::State;
@@ -125,6 +126,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             21 => (self.node(), self.facts()),
             22 => (self.node(), self.fence_outcome()),
             23 => (self.node(), self.leave_or_silence(state)),
+            25 if self.dice.once_in(2) => (self.node(), self.witness_report(state)),
             _ => self.about_a_resource_group(state),
         };
         let mut entry = Entry::new(from, self.time(), what);

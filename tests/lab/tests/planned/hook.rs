@@ -38,7 +38,11 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     refused(first, &start, &format!("If all other hosts are off and stay off: belay vm permit {VM}"))?;
     let said = first.run(&format!("belay vm permit {VM} --yes-i-am-sure"))?;
     anyhow::ensure!(!said.ok() && said.stdout.contains(&format!("{} answers ping", second.name)), "{said:?}");
+    // No option overrides the heartbeats of the other hosts.
+    let on_all = |command: &str| cluster.lab.hosts().iter().try_for_each(|host| host.must(command).map(drop));
+    on_all("systemctl stop belay-witness")?;
     first.must(&format!("belay vm permit {VM} --yes-i-am-sure --ignore-running-hosts && {start}"))?;
+    on_all("systemctl start belay-witness")?;
     first.must("systemctl start belayd")?;
     settled(cluster)?;
     is_started(first, first)?;

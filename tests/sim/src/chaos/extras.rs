@@ -45,10 +45,12 @@ pub(crate) enum Extra {
     Rename,
     /// After the faults, a backup is restored into a new cluster.
     Restore,
+    /// The hosts write heartbeats to a witness, which is slow and fails. In the end, a running host is declared off.
+    Witness,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 19] = [
+const EXTRAS: [(Extra, &str, u64); 20] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -68,6 +70,7 @@ const EXTRAS: [(Extra, &str, u64); 19] = [
     (Extra::NewDevices, "new_devices", 15),
     (Extra::Rename, "rename", 50),
     (Extra::Restore, "restore", 10),
+    (Extra::Witness, "witness", 35),
 ];
 
 impl Extra {

@@ -8,6 +8,7 @@ use super::words::{LineError, Words, line_error, milliseconds};
 use crate::scenario::rules::{Operation, Outcome, ScriptedOutcome};
 use crate::world::hangs::GuestFault;
 use crate::world::storage_faults::Mount;
+use crate::world::witness::WitnessFault;
 use belay_config::Cluster;
 use belay_proto::NodeId;
 use belay_proto::entry::Departure;
@@ -72,6 +73,8 @@ pub enum Event {
     RestoreStorage(NodeId),
     /// From now on, the storage keeps the locks of a dead host for so many milliseconds.
     LocksOutliveHosts(u64),
+    /// The witness fails for all hosts, or works again.
+    Witness(Option<WitnessFault>),
     /// A guest network, a hardware component or a systemd unit changes.
     Health(HealthEvent),
     /// The store of a host whose daemon does not run is damaged.
@@ -367,6 +370,12 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Thaw(names.host(words)?)
     } else if words.take("locks outlive hosts by") {
         Event::LocksOutliveHosts(milliseconds(words.need("how long", "write: locks outlive hosts by 90s")?)?)
+    } else if words.take("witness hangs") {
+        Event::Witness(Some(WitnessFault::Hangs))
+    } else if words.take("witness is garbled") {
+        Event::Witness(Some(WitnessFault::Garbled))
+    } else if words.take("witness works") {
+        Event::Witness(None)
     } else if words.take("mend") {
         Event::Mend
     } else if words.take("sides hear themselves") {

@@ -308,6 +308,7 @@ impl<'a> Player<'a> {
             Event::ReportsComeAgain => sim.failure_rates.duplicates = 100,
             Event::HangStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Hangs)),
             Event::FailStorage(host) => sim.set_storage_fault(*host, Some(StorageFault::Errors)),
+            Event::Witness(fault) => sim.witness.fault = *fault,
             Event::LocksOutliveHosts(lease) => sim.disk_locks.lease_ms = Some(*lease),
             Event::RestoreStorage(host) => sim.set_storage_fault(*host, None),
             Event::Health(event) => event.happen(sim),

@@ -31,6 +31,7 @@ struct Element {
 enum Kind {
     Host,
     Cman,
+    Witness,
     FenceDaemon,
     Domain,
     Placement,
@@ -65,14 +66,15 @@ impl Default for Environment {
     }
 }
 
-const HELP: &str = "a cluster is described by lines that begin with: hosts, host, two_node, cman, fence_daemon, domain, \
-                    placement, affinity, anti-affinity, vm, service, rm, or with < for XML inside of <rm>";
+const HELP: &str = "a cluster is described by lines that begin with: hosts, host, two_node, cman, fence_daemon, heartbeats, \
+                    domain, placement, affinity, anti-affinity, vm, service, rm, or with < for XML inside of <rm>";
 
 impl Kind {
     fn of(word: &str) -> Option<Self> {
         Some(match word {
             "host" => Self::Host,
             "cman" => Self::Cman,
+            "heartbeats" => Self::Witness,
             "fence_daemon" => Self::FenceDaemon,
             "domain" => Self::Domain,
             "placement" => Self::Placement,
@@ -209,6 +211,9 @@ impl Setup {
     pub fn text(&self, environment: &Environment) -> String {
         let version = self.version + 1;
         let mut text = format!("<?xml version=\"1.0\"?>\n<cluster name=\"scenario\" config_version=\"{version}\">\n");
+        for item in self.of(Kind::Witness) {
+            let _ = writeln!(text, "  <witness{}{}/>", crate::world::witness::ATTRIBUTES, item.plain());
+        }
         for (kind, element) in [(Kind::Cman, "cman"), (Kind::FenceDaemon, "fence_daemon")] {
             for item in self.of(kind) {
                 let _ = writeln!(text, "  <{element}{}/>", item.plain());

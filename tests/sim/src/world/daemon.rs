@@ -140,6 +140,7 @@ impl Sim {
                 }
                 Action::Reboot => self.shut_down(host, self.shape.conf_text.is_none().then_some(20_000)),
                 Action::Patch => self.host_after(host, 50, HostEvent::PatchUnit),
+                Action::Witness(order) => self.order_witness_service(host, order),
                 Action::RestartHypervisor => self.libvirt_is_restarted_by_belay(host),
                 Action::StopAlone(assignments) => self.assign(host, assignments),
                 Action::LeaveRing => {

@@ -56,6 +56,8 @@ impl Sim {
             WorldEvent::VirshDies => self.kill_virsh(),
             WorldEvent::Submit(host, request) => self.ask_with_new_id(host, &request),
             WorldEvent::Install(host, build) => self.install_build(host, build),
+            WorldEvent::HeartbeatLands(record) => self.witness.write_lands(*record),
+            WorldEvent::WitnessFails(fault) => self.witness.fault = if self.after_faults { None } else { fault },
             WorldEvent::Moment => {}
             WorldEvent::RandomFault => self.inject_fault(),
             WorldEvent::RandomRequest => self.request_by_chance(),
@@ -273,6 +275,7 @@ impl Sim {
         self.trace.fault(self.now, "the faults end");
         self.failure_rates = crate::chaos::FailureRates::default();
         (self.chaos, self.after_faults) = (None, true);
+        (self.witness.fault, self.witness.late) = (None, 0);
         self.rejoin();
         self.switch_on_hosts_left_off();
         self.finish_upgrades();

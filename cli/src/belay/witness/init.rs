@@ -1,0 +1,190 @@
+//! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
+
+use super::settings::edits;
+use super::status;
+use crate::shared::client::describe;
+use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
+use crate::shared::config::versions::protocol_in_force;
+use crate::shared::console::{Console, Failure, declines, plain};
+use crate::shared::daemon::connect;
+use crate::shared::witness::create::{self, Content, Device};
+use crate::shared::witness::file::is_device;
+use crate::shared::witness::layout::BYTES;
+use crate::shared::witness::{storage, watch};
+use belay_config::Cluster;
+use belay_config::model::WitnessUse;
+use belay_proto::alarm::AlarmKind;
+use belay_proto::control::Status;
+use belay_proto::text::word;
+use belay_proto::witness::{Witness, WitnessId};
+use belay_proto::{Code, FeatureGate, NodeMode};
+use belay_system::mounts::Mounts;
+use serde_json::json;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// A larger device is more likely the new disk of a VM, and takes long to read. Some arrays offer no LUN below 1 GiB.
+const DEVICE_BYTES_MAX: u64 = 4 << 30;
+/// A host reports that it cannot use a witness after 15 s.
+const USED_WITHIN: Duration = Duration::from_secs(25);
+
+fn refusal(path: &str, why: impl Display) -> Failure {
+    Failure::of(format!("{path} cannot be a witness: {why}"))
+}
+
+pub(super) fn run(socket: &Path, path: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::of("only root can do this; try sudo"));
+    }
+    let (_, status) = connect(socket)?;
+    check_cluster(socket, &status)?;
+    let active = ActiveConfig::ask(socket)?;
+    let path = resolve(path)?;
+    let works = |id| status.witnesses.iter().any(|it| it.id == id && it.shared && !it.writers.is_empty());
+    let present = active.cluster.witness.configured.clone();
+    if present.as_ref().is_some_and(|it| it.path == path && works(it.id)) {
+        console.set_json_fields(json!({ "changed": false }));
+        return console.print_plain(&format!("{path} is the witness already.\n")).map(|()| 0);
+    }
+    let device = if is_device(&path) {
+        Some(check_device(&path, &active.cluster, console)?)
+    } else {
+        check_directory(&path, &active.cluster).map(|()| None)?
+    };
+    let replaces = present.map(|it| format!(" It replaces {}.", it.path)).unwrap_or_default();
+    console.print_plain(&format!("{path} can be a witness, to which all hosts write their heartbeats.{replaces}\n"))?;
+    console.set_json_fields(json!({ "changed": true }));
+    if approval.dry_run {
+        return Ok(0);
+    }
+    let question =
+        if device.is_some() { "No VM may use this device. Make it a witness?" } else { "Make it a witness?" };
+    if declines(approval.yes, question, console)? {
+        console.set_json_fields(json!({ "changed": false }));
+        return Ok(1);
+    }
+    let id = match device {
+        // Another host may have begun to use the device while the question was open.
+        Some((device, found)) if !approval.yes && device.content().ok().as_ref() != Some(&found) => {
+            return Err(refusal(&path, "its content has just changed, and nothing was written"));
+        }
+        Some((device, _)) => device.format(),
+        None => create::in_directory(Path::new(&path)),
+    };
+    let id = id.map_err(|error| Failure::of_file("write to", Path::new(&path), &error))?;
+    let change = ActiveConfig::ask(socket)?.edited(&edits(&[("path", &path), ("id", &id.to_string())]))?;
+    apply_change_quietly(socket, change, console)?;
+    if active.cluster.witness.usage == WitnessUse::Never {
+        return console.print("Heartbeats are turned off. To use the witness, run: belay witness enable\n").map(|()| 0);
+    }
+    wait_until_used(socket, id, console)
+}
+
+fn check_cluster(socket: &Path, status: &Status) -> Result<(), Failure> {
+    if !status.quorate {
+        return Err(Failure::new(Code::Quorum.exit_status(), "belay: this host has no quorum; see: belay status"));
+    }
+    if protocol_in_force(socket)?.has(FeatureGate::WitnessesVeto) {
+        return Ok(());
+    }
+    let older = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HostIsOlder));
+    let hosts = Vec::from_iter(older.flat_map(|alarm| alarm.hosts)).join(", ");
+    let hosts = if hosts.is_empty() { "all hosts" } else { &hosts };
+    Err(Failure::of(format!("a witness needs Belay 0.4 or later on every host: first upgrade {hosts}")))
+}
+
+/// The path that all hosts will open. A device keeps the name that was typed, because only its links are stable.
+fn resolve(path: &Path) -> Result<String, Failure> {
+    let found = path.metadata().map_err(|error| Failure::of_file("find", path, &error))?;
+    let resolved = if found.is_dir() { path.canonicalize() } else { std::path::absolute(path) };
+    let resolved = resolved.map_err(|error| Failure::of_file("find", path, &error))?;
+    let shown = resolved.display().to_string();
+    if resolved.to_str().is_none_or(|text| text.contains(char::is_control)) {
+        return Err(refusal(&plain(&shown), "its path has characters that cluster.conf cannot hold"));
+    }
+    match (is_device(&shown), found.file_type()) {
+        (false, kind) if kind.is_dir() => Ok(shown),
+        (true, kind) if kind.is_block_device() && resolved.parent() == Some(Path::new("/dev")) => Err(refusal(
+            &shown,
+            "such a name can belong to another device on another host, or after a reboot. Use its name in \
+             /dev/disk/by-id, /dev/mapper or /dev/rbd",
+        )),
+        (true, kind) if kind.is_block_device() => {
+            storage::check_device(found.rdev()).map_err(|why| refusal(&shown, why)).map(|()| shown)
+        }
+        _ => Err(refusal(&shown, "it is neither a block device in /dev nor a shared directory")),
+    }
+}
+
+fn check_directory(path: &str, cluster: &Cluster) -> Result<(), Failure> {
+    if let Some(service) = cluster.service_mounting(Path::new(path)) {
+        return Err(refusal(path, format!("{service} mounts it, so it is available on only one host at a time")));
+    }
+    let mounts = Mounts::read().map_err(|error| Failure::cannot("read the mounts", &error))?;
+    storage::shared_mount(&mounts, Path::new(path)).map(drop).map_err(|why| refusal(path, why))
+}
+
+fn check_device(path: &str, cluster: &Cluster, console: &mut Console) -> Result<(Device, Content), Failure> {
+    let device = Device::open(Path::new(path)).map_err(|error| match error.kind() {
+        ErrorKind::ResourceBusy => refusal(path, "it is mounted, or is part of a multipath, RAID or LVM device"),
+        _ => refusal(path, describe(&error)),
+    })?;
+    if device.bytes < BYTES as u64 {
+        return Err(refusal(path, "it is too small. Use a device of 8 MiB"));
+    } else if device.bytes > DEVICE_BYTES_MAX {
+        return Err(refusal(path, "it has more than 4 GiB, so it may be meant for a VM. Use a device of 8 MiB"));
+    }
+    console.print_now(&plain(&format!("Checking that {path} is empty …\n")))?;
+    match device.content().map_err(|error| Failure::of_file("read", Path::new(path), &error))? {
+        Content::Nothing => Ok((device, Content::Nothing)),
+        Content::Data(offset) => Err(refusal(
+            path,
+            format!(
+                "it holds data, beginning at byte {offset}, and nothing was written. If you are sure that nothing \
+                 needs that data, erase it with: blkdiscard --zeroout {}",
+                word(path)
+            ),
+        )),
+        Content::NewerWitness => Err(refusal(path, "it is the witness of a newer version of Belay")),
+        Content::Witness(id) => {
+            let former = Witness { id, path: path.to_owned(), mount: None };
+            match watch::changes(&[former], None, watch::duration(cluster.totem.token_ms)).pop() {
+                Some(Ok(changes)) if changes.other.is_empty() => {
+                    let text =
+                        "It is a witness already, perhaps of another cluster, but no host is writing to it now.\n";
+                    console.print(text).map(|()| (device, Content::Witness(id)))
+                }
+                Some(Err(fault)) => Err(refusal(path, fault)),
+                _ => Err(refusal(
+                    path,
+                    "it is a witness to which hosts are writing now, perhaps those of another cluster",
+                )),
+            }
+        }
+    }
+}
+
+fn wait_until_used(socket: &Path, id: WitnessId, console: &mut Console) -> Result<u8, Failure> {
+    console.print_now("Waiting for the heartbeats …\n")?;
+    let began = Instant::now();
+    loop {
+        let (_, status) = connect(socket)?;
+        let hosts = Vec::from_iter(status.members.iter().filter(|it| it.online && it.mode != NodeMode::Maintenance));
+        let is_used = status.witnesses.iter().any(|witness| {
+            witness.id == id
+                && (witness.shared || hosts.len() < 2)
+                && hosts.iter().all(|host| witness.writers.contains(&host.name))
+        });
+        if is_used || began.elapsed() > USED_WITHIN {
+            console.print_plain(&status::text(&status))?;
+            if !is_used {
+                console.print_error("warning: not all hosts use the witness yet. It must have the same path on each");
+            }
+            return Ok(if is_used { 0 } else { Code::Warning.exit_status() });
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}

@@ -1,0 +1,120 @@
+//! `belay-witness.service`: writes this host's heartbeat, and reads those of the others for `belayd`.
+//!
+//! It is a process of its own because it must keep writing while `belayd` is stopped, and because a thread that waits
+//! for hanging storage cannot be killed. Each witness has one thread that writes and one that reads (`workers.rs`), so
+//! a witness that hangs holds up nothing else. The main thread only takes orders, and never touches any storage.
+
+mod choice;
+mod threads;
+mod workers;
+
+use crate::shared::console::Failure;
+use crate::shared::paths::state_dir;
+use crate::shared::witness::{create, saved_setup};
+use belay_proto::witness::Key;
+use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
+use belay_system::file::{Access, replace};
+use std::fs::{self, Permissions};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Condvar, Mutex};
+use threads::{Service, Wanted, lock, log, spawn};
+
+/// How many messages may wait for a `belayd` that does not read them. Later ones are dropped.
+const NEWS_QUEUE: usize = 64;
+
+pub(super) fn run(control_socket: &Path) -> Result<u8, Failure> {
+    let socket = control_socket.with_file_name(SOCKET);
+    // systemd runs one instance. The socket of the previous one stays open while a thread of it waits for a hanging LUN.
+    if std::env::var_os("INVOCATION_ID").is_none() && UnixStream::connect(&socket).is_ok() {
+        return Err(Failure::of("belay-witness.service is running already"));
+    }
+    let listener = listen(&socket).map_err(|error| Failure::of_file("listen on", &socket, &error))?;
+    let boot = belay_system::boot_id().map_err(|error| Failure::cannot("read the boot id", &error))?;
+    let marker = control_socket.with_file_name(WRITES);
+    let wanted = Mutex::new(Wanted { setup: saved_setup().map(Arc::new), writes: marker.exists(), pace: Pace::Never });
+    let (news, outbox) = mpsc::sync_channel(NEWS_QUEUE);
+    let service = Service { boot, marker, wanted, changed: Condvar::new(), news, daemon: Mutex::new(None) };
+    serve(&listener, &Arc::new(service), outbox).map_err(|error| Failure::cannot("serve belayd", &error))
+}
+
+fn listen(socket: &Path) -> io::Result<UnixListener> {
+    // An earlier run has left its socket behind.
+    let _ = fs::remove_file(socket);
+    let listener = UnixListener::bind(socket)?;
+    fs::set_permissions(socket, Permissions::from_mode(0o600))?;
+    Ok(listener)
+}
+
+fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>) -> io::Result<u8> {
+    // A request to create a witness is repeated, so one that arrives while the storage hangs can be dropped.
+    let (upkeep, requests) = mpsc::sync_channel(4);
+    let (save, setups) = mpsc::channel();
+    spawn("supervisor", service, workers::supervise)?;
+    spawn("news", service, move |service| send_news(service, &outbox))?;
+    spawn("upkeep", service, move |service| choice::serve(service, &requests))?;
+    spawn("saver", service, move |_| save_setups(&setups))?;
+    loop {
+        let stream = Arc::new(listener.accept()?.0);
+        *lock(&service.daemon) = Some(Arc::clone(&stream));
+        let mut lines = BufReader::new(&*stream);
+        while let Some(order) = next_order(&mut lines) {
+            match order {
+                Order::Use(setup) => {
+                    let _ = save.send(setup.clone());
+                    service.change(|wanted| {
+                        wanted.writes = setup.as_ref().is_some_and(|setup| setup.writes);
+                        wanted.setup = setup.map(Arc::new);
+                        // Without the marker, a restarted service does not write until `belayd` has quorum.
+                        let _ = if wanted.writes {
+                            fs::write(&service.marker, "")
+                        } else {
+                            fs::remove_file(&service.marker)
+                        };
+                    });
+                }
+                Order::Read(pace) => service.change(|wanted| wanted.pace = pace),
+                Order::MakeKey => service.tell(News::Key(Key(create::random()?))),
+                Order::Create { .. } | Order::Delete(_) => drop(upkeep.try_send(order)),
+            }
+        }
+        let _ = stream.shutdown(std::net::Shutdown::Both);
+        *lock(&service.daemon) = None;
+        service.change(|wanted| wanted.pace = Pace::Never);
+    }
+}
+
+/// `None` when the connection has ended, or if a `belayd` of another version has sent an unknown order.
+fn next_order(lines: &mut impl BufRead) -> Option<Order> {
+    let mut line = Vec::new();
+    lines.take(LINE_BYTES as u64).read_until(b'\n', &mut line).ok().filter(|bytes| *bytes > 0)?;
+    serde_json::from_slice(&line).inspect_err(|_| log("belayd has sent an unknown order; restart this service")).ok()
+}
+
+fn send_news(service: &Service, outbox: &Receiver<News>) {
+    for news in outbox {
+        let daemon = lock(&service.daemon).clone();
+        if let (Some(daemon), Ok(json)) = (daemon, serde_json::to_string(&news)) {
+            // The main thread notices a broken connection too.
+            let _ = (&*daemon).write_all((json + "\n").as_bytes());
+        }
+    }
+}
+
+/// The local disk can hang too, so this has its own thread.
+fn save_setups(setups: &Receiver<Option<Setup>>) {
+    let file = state_dir().join(SAVED);
+    while let Ok(first) = setups.recv() {
+        let setup = setups.try_iter().last().unwrap_or(first);
+        if setup.is_none() && !file.exists() {
+            continue;
+        }
+        let json = serde_json::to_vec(&setup).map_err(io::Error::from);
+        if let Err(error) = json.and_then(|json| replace(&file, json, Access::PRIVATE)) {
+            log(&format!("cannot write {}, so the heartbeat needs belayd after a restart: {error}", file.display()));
+        }
+    }
+}

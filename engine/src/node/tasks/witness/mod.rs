@@ -1,0 +1,205 @@
+//! This host's part in the witnesses: it directs `belay-witness.service`, and reports what that has read.
+//!
+//! All reporting is level-triggered. The task compares what it knows with what the state has recorded from this member,
+//! and sends the difference, so a report that is lost with a term is repeated.
+//!
+//! * `tracks.rs` remembers the reads, and judges the heartbeat of an absent host.
+//! * `access.rs` finds out how well each witness works.
+//! * `upkeep.rs` creates and retires witnesses, and offers keys.
+
+mod access;
+mod tracks;
+mod upkeep;
+
+use crate::node::{Action, HEARTBEAT_MS, Replica, Step};
+use crate::state::fencing::checks::silent_within;
+use crate::state::witness::Absence;
+use belay_proto::entry::EntryPayload;
+use belay_proto::witness::service::{News, Order, Pace, Setup};
+use belay_proto::witness::{Pulse, Reading, Report};
+use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use std::collections::BTreeMap;
+use tracks::{Question, Tracks};
+
+#[derive(Debug, Default)]
+pub(crate) struct WitnessTask {
+    is_connected: bool,
+    /// The last `Order::Use` and `Order::Read` on this connection.
+    setup: Option<Option<Setup>>,
+    pace: Pace,
+    tracks: Tracks,
+    access: access::AccessMonitor,
+    upkeep: upkeep::Upkeep,
+    /// The absent hosts, each with the moment at which this node learned of its absence.
+    absent: BTreeMap<NodeId, (Absence, u64)>,
+    term_opened_ms: u64,
+    /// When this member sent a reading that it has not applied yet.
+    sent_ms: Option<u64>,
+    /// When a read becomes overdue, which changes a reading although nothing arrives.
+    overdue_ms: Option<u64>,
+}
+
+impl WitnessTask {
+    pub(crate) fn receive(&mut self, replica: &Replica, step: &mut Step, news: News) {
+        match news {
+            News::Connected(is_connected) => {
+                (self.is_connected, self.setup, self.pace) = (is_connected, None, Pace::Never);
+            }
+            News::Scan(scan) => {
+                self.access.note_read(scan.witness, step.now);
+                self.tracks.note(&scan);
+            }
+            News::ReadFailed(witness, fault) => self.access.note_read_failure(witness, fault),
+            News::WriteFailed(witness, fault) => self.access.note_write_failure(witness, fault, step.now),
+            News::Key(key) => send(replica, step, Report::Key(key)),
+            News::Created(witness) => self.upkeep.offer(replica, step, witness),
+        }
+    }
+
+    /// Runs after every event.
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step) {
+        self.overdue_ms = None;
+        if !replica.state().protocol().has(FeatureGate::WitnessesVeto) {
+            return;
+        }
+        if is_member(replica) && replica.state().overview().context.has_witness() {
+            self.note_absences(replica, step);
+            self.report_readings(replica, step);
+        } else if replica.term_is_open() {
+            self.absent.clear();
+        }
+        if self.is_connected {
+            self.direct_service(replica, step);
+        }
+    }
+
+    /// Runs with each heartbeat of the node.
+    pub(crate) fn maintain(&mut self, replica: &Replica, step: &mut Step) {
+        if !is_member(replica) || !replica.state().protocol().has(FeatureGate::WitnessesVeto) {
+            return self.access.pause();
+        }
+        let context = replica.state().overview().context;
+        self.tracks.retain(|witness, host| {
+            context.witness_list().any(|known| known.id == witness) && context.host(host).is_some()
+        });
+        self.access.report(replica, step, &self.tracks, self.is_connected);
+        if self.is_connected {
+            self.upkeep.run(replica, step);
+        }
+    }
+
+    pub(super) fn term_opened(&mut self, step: &Step) {
+        (self.term_opened_ms, self.sent_ms) = (step.now.mono_ms, None);
+    }
+
+    pub(super) fn own_reading_applied(&mut self) {
+        self.sent_ms = None;
+    }
+
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        self.overdue_ms
+    }
+
+    fn note_absences(&mut self, replica: &Replica, step: &Step) {
+        let since = |host, absence| self.absent.get(&host).copied().filter(|(known, _)| *known == absence);
+        let absent = replica.state().overview().absent_hosts();
+        self.absent = absent.map(|(host, it)| (host, since(host, it).unwrap_or((it, step.now.mono_ms)))).collect();
+    }
+
+    fn report_readings(&mut self, replica: &Replica, step: &mut Step) {
+        // The state orders a member's readings by the entry that the member had applied, so send one at a time.
+        if self.absent.is_empty() || self.sent_ms.is_some_and(|at| step.now.ms_since(at) < HEARTBEAT_MS) {
+            return;
+        }
+        let (state, context) = (replica.state(), replica.state().overview().context);
+        let Some(config) = context.cluster() else { return };
+        let witnesses: Vec<_> = context.witness_list().map(|witness| witness.id).collect();
+        let mut changes = BTreeMap::new();
+        for (&host, &(absence, absent_ms)) in &self.absent {
+            let question = Question {
+                host,
+                absent_ms,
+                asked_ms: absent_ms.max(self.term_opened_ms),
+                now_ms: step.now.mono_ms,
+                token_ms: config.totem.token_ms.into(),
+                patience_ms: silent_within(config).0,
+            };
+            let answer = self.tracks.judge(&witnesses, &question);
+            let pulse = match absence {
+                Absence::Unproven => answer.pulse,
+                // A single write may have been on its way since before the host lost power.
+                Absence::ProvenDown => answer.pulse.filter(|it| *it == Pulse::Writes && answer.wrote_twice),
+            };
+            self.overdue_ms = self.overdue_ms.into_iter().chain(answer.overdue_ms).min();
+            let cluster_time = |ms| Timestamp(replica.time(step.now).0.saturating_sub(step.now.ms_since(ms)));
+            let wrote_after = answer.wrote_after_ms.map(cluster_time);
+            let refutes = state.held_claims().any(|(node, until)| node == host && wrote_after >= Some(until));
+            if refutes || context.witnesses.reading(host, replica.me()).and_then(|known| known.pulse) != pulse {
+                changes.insert(host, Reading { pulse, wrote_after, as_of: state.index() });
+            }
+        }
+        if !changes.is_empty() {
+            self.sent_ms = Some(step.now.mono_ms);
+            send(replica, step, Report::Read(changes));
+        }
+    }
+
+    fn direct_service(&mut self, replica: &Replica, step: &mut Step) {
+        let (state, overview) = (replica.state(), replica.state().overview());
+        let context = overview.context;
+        // Without quorum the service keeps its setup, because the stored state may be outdated or lost. A change that
+        // is not committed may be lost too, and the others would then not recognise this host's heartbeats.
+        let is_current = replica.term_is_open()
+            && replica.term_is_committed()
+            && replica.is_committed(context.witnesses.changed.max(context.configured));
+        if is_current {
+            let setup = setup(replica);
+            if self.setup.as_ref() != Some(&setup) {
+                self.setup = Some(setup.clone());
+                order(step, Order::Use(setup));
+            }
+        }
+        let is_unproven = |(_, absence): (NodeId, Absence)| absence == Absence::Unproven;
+        let is_awaited = || state.victims().next().is_some() || state.held_claims().next().is_some();
+        let pace = if !context.has_witness() {
+            Pace::Never
+        } else if replica.term_is_open() && (is_awaited() || overview.awaits_readings()) {
+            Pace::Urgent
+        } else if overview.needs_no_heartbeat(replica.me()) && !overview.absent_hosts().any(is_unproven) {
+            Pace::Never
+        } else {
+            Pace::Routine
+        };
+        if std::mem::replace(&mut self.pace, pace) != pace {
+            order(step, Order::Read(pace));
+        }
+    }
+}
+
+fn setup(replica: &Replica) -> Option<Setup> {
+    let (me, overview) = (replica.me(), replica.state().overview());
+    let context = overview.context;
+    (context.has_witness() && context.host(me).is_some()).then_some(())?;
+    Some(Setup {
+        witnesses: context.witness_list().cloned().collect(),
+        key: context.witnesses.key.clone()?,
+        slots: context.witnesses.slots.clone(),
+        me,
+        token: Span(context.cluster()?.totem.token_ms.into()),
+        writes: !overview.needs_no_heartbeat(me),
+    })
+}
+
+fn is_member(replica: &Replica) -> bool {
+    replica.term_is_open() && replica.own_record().is_some_and(|record| record.in_view())
+}
+
+fn send(replica: &Replica, step: &mut Step, report: Report) {
+    if is_member(replica) {
+        replica.send(step, EntryPayload::Witness(report));
+    }
+}
+
+fn order(step: &mut Step, order: Order) {
+    step.push(Action::Witness(order));
+}

@@ -1,0 +1,31 @@
+//! Reports about witnesses.
+
+use super::EntryGenerator;
+use belay_engine::state::State;
+use belay_proto::entry::EntryPayload;
+use belay_proto::witness::{Access, Fault, Key, Pulse, Reading, Report, Witness, WitnessId};
+use belay_proto::{Index, Timestamp};
+
+impl EntryGenerator<'_, '_> {
+    pub(super) fn witness_report(&mut self, state: &State) -> EntryPayload {
+        let id = WitnessId([[1, 2, 3][self.dice.below(3)]; 16]);
+        EntryPayload::Witness(match self.dice.below(8) {
+            _ if state.witnesses().is_empty() => {
+                Report::Created(Witness { id, path: self.text(), mount: Some(self.text()) })
+            }
+            0..=2 => Report::Key(Key([7; 32])),
+            3 => Report::Retired(id),
+            4 => {
+                let fault = self.dice.once_in(2).then(|| Fault::Fails(self.text()));
+                Report::Access([(id, Access { fault, is_shared: true, misses: [self.node()].into() })].into())
+            }
+            _ => {
+                let pulse =
+                    [None, Some(Pulse::Writes), Some(Pulse::Silent), Some(Pulse::Unchecked)][self.dice.below(4)];
+                let wrote_after = [None, Some(Timestamp(self.clock)), Some(Timestamp(u64::MAX))][self.dice.below(3)];
+                let as_of = if self.dice.once_in(8) { Index(0) } else { state.index() };
+                Report::Read([(self.node(), Reading { pulse, wrote_after, as_of })].into())
+            }
+        })
+    }
+}

@@ -1,0 +1,222 @@
+//! Stands in for `belay-witness.service` and for one witness on the shared storage.
+//!
+//! The service belongs to a boot of its host, so it outlives the daemon, and hangs with the host. A write lands some time
+//! after it began, even if its host has lost power by then, and a read can find a record half written.
+//!
+//! It has its own random numbers, and does nothing in a cluster without a witness.
+
+use crate::rng::Rng;
+use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
+use crate::world::storage_faults::StorageFault;
+use belay_engine::node::Event;
+use belay_proto::NodeId;
+use belay_proto::witness::service::{Beat, News, Order, Pace, Scan, Setup};
+use belay_proto::witness::{Fault, Key};
+use std::collections::BTreeMap;
+
+/// The attributes of `<witness>`.
+pub(crate) const ATTRIBUTES: &str = r#" path="/dev/mapper/witness" id="000102030405060708090a0b0c0d0e0f""#;
+
+/// How often a call that hangs is looked at again.
+const HANGS_FOR_MS: u64 = 200;
+
+/// What is wrong with the witness itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WitnessFault {
+    /// No call returns.
+    Hangs,
+    /// It has been overwritten.
+    Garbled,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    slot: u16,
+    key: Key,
+    host: NodeId,
+    beat: Beat,
+}
+
+#[derive(Debug)]
+pub(crate) enum WitnessEvent {
+    Write,
+    /// The pause before a read has ended. A new pace replaces the pause, which the number tells.
+    Read(u64),
+    ReadReturns {
+        began_ms: u64,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Service {
+    /// The boot to which all else here belongs.
+    boot: u32,
+    setup: Option<Setup>,
+    is_writing: bool,
+    /// The run of the daemon that is connected.
+    daemon: Option<u64>,
+    pace: Pace,
+    pause: u64,
+    is_reading: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct SimWitness {
+    rng: Rng,
+    records: BTreeMap<u16, Record>,
+    services: BTreeMap<NodeId, Service>,
+    pub(crate) fault: Option<WitnessFault>,
+    /// In percent: the calls that take seconds, and the records that a read finds torn.
+    pub(crate) late: u64,
+    pub(crate) torn: u64,
+}
+
+impl SimWitness {
+    pub(crate) fn new(seed: u64) -> Self {
+        let rng = Rng::new(seed.rotate_left(23));
+        Self { rng, records: BTreeMap::new(), services: BTreeMap::new(), fault: None, late: 0, torn: 0 }
+    }
+
+    fn latency(&mut self) -> u64 {
+        if self.rng.chance(self.late) { self.rng.range(200, 6000) } else { self.rng.range(1, 20) }
+    }
+
+    pub(crate) fn write_lands(&mut self, record: Record) {
+        self.records.insert(record.slot, record);
+    }
+}
+
+impl Sim {
+    fn witness_service(&mut self, host: NodeId) -> &mut Service {
+        let boot = self.hosts.get(&host).map_or(0, |h| h.boots);
+        let service = self.witness.services.entry(host).or_default();
+        if service.boot != boot {
+            *service = Service { boot, ..Service::default() };
+        }
+        service
+    }
+
+    pub(crate) fn connect_witness_service(&mut self, host: NodeId) {
+        let Some(daemon) = self.daemon(host) else { return };
+        let run_id = daemon.run_id;
+        let has_witness = daemon.node.state().config().is_some_and(|config| config.witness.configured.is_some());
+        if has_witness && self.witness_service(host).daemon.replace(run_id) != Some(run_id) {
+            self.witness_service(host).pace = Pace::Never;
+            self.node_event(host, Event::Witness(News::Connected(true)));
+        }
+    }
+
+    pub(crate) fn order_witness_service(&mut self, host: NodeId, order: Order) {
+        let service = self.witness_service(host);
+        match order {
+            Order::Use(setup) => {
+                service.setup = setup;
+                if !std::mem::replace(&mut service.is_writing, true) {
+                    self.host_after(host, 0, HostEvent::Witness(WitnessEvent::Write));
+                }
+            }
+            Order::Read(pace) => service.pace = pace,
+            Order::MakeKey => {
+                let key = Key(std::array::from_fn(|_| self.witness.rng.draw().to_le_bytes()[0]));
+                return self.tell_daemon(host, News::Key(key));
+            }
+            // Simulated VMs have no disks.
+            Order::Create { .. } | Order::Delete(_) => return,
+        }
+        self.read_after(host, 0);
+    }
+
+    fn read_after(&mut self, host: NodeId, delay: u64) {
+        let service = self.witness_service(host);
+        service.pause += 1;
+        let pause = service.pause;
+        self.host_after(host, delay, HostEvent::Witness(WitnessEvent::Read(pause)));
+    }
+
+    fn tell_daemon(&mut self, host: NodeId, news: News) {
+        let run_id = self.daemon(host).map(|daemon| daemon.run_id);
+        if self.witness_service(host).daemon == run_id {
+            self.daemon_after(host, 0, crate::sim::DaemonEvent::Witness(Box::new(news)));
+        }
+    }
+
+    /// Fabric fencing is not among the faults, because the witness may lie on other storage than the disks.
+    fn witness_fault(&self, host: NodeId) -> Option<Fault> {
+        match (self.witness.fault, self.storage_fault(host)) {
+            (Some(WitnessFault::Hangs), _) | (_, Some(StorageFault::Hangs)) => Some(Fault::Hangs),
+            (Some(WitnessFault::Garbled), _) => Some(Fault::Damaged),
+            (_, Some(StorageFault::Errors)) => Some(Fault::Fails("access fails: input/output error".to_owned())),
+            (None, None) => None,
+        }
+    }
+
+    /// Whether the host is writing heartbeats that the others can read, so that they must not believe that it is off.
+    pub(crate) fn writes_heartbeats(&self, host: NodeId) -> bool {
+        let h = self.hosts.get(&host).filter(|h| h.powered && h.held_events.is_none());
+        let service = self.witness.services.get(&host).filter(|service| h.is_some_and(|h| h.boots == service.boot));
+        service.and_then(|it| it.setup.as_ref()).is_some_and(|setup| setup.writes) && self.witness_fault(host).is_none()
+    }
+
+    pub(crate) fn witness_event(&mut self, host: NodeId, event: WitnessEvent) {
+        match event {
+            WitnessEvent::Write => self.write_heartbeat(host),
+            WitnessEvent::Read(pause) => {
+                let (began_ms, run_id) = (self.now_of(host).mono_ms, self.daemon(host).map(|daemon| daemon.run_id));
+                let service = self.witness_service(host);
+                if service.pause == pause
+                    && service.daemon == run_id
+                    && service.pace != Pace::Never
+                    && !service.is_reading
+                {
+                    service.is_reading = true;
+                    let takes = self.witness.latency();
+                    self.host_after(host, takes, HostEvent::Witness(WitnessEvent::ReadReturns { began_ms }));
+                }
+            }
+            WitnessEvent::ReadReturns { began_ms } if self.witness_fault(host) == Some(Fault::Hangs) => {
+                self.host_after(host, HANGS_FOR_MS, HostEvent::Witness(WitnessEvent::ReadReturns { began_ms }));
+            }
+            WitnessEvent::ReadReturns { began_ms } => self.read_returns(host, began_ms),
+        }
+    }
+
+    fn write_heartbeat(&mut self, host: NodeId) {
+        let (counter, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
+        let service = self.witness_service(host);
+        let setup = service.setup.as_ref().filter(|setup| setup.writes);
+        let Some((setup, &slot)) = setup.and_then(|setup| Some((setup, setup.slots.get(&host)?))) else {
+            return service.is_writing = false;
+        };
+        let record = Record { slot, key: setup.key.clone(), host, beat: Beat { boot: service.boot.into(), counter } };
+        let mut pause = setup.token.0 / 4;
+        if fault.is_none() {
+            let takes = self.witness.latency();
+            self.after(takes, SimEvent::World(WorldEvent::HeartbeatLands(Box::new(record))));
+            pause = pause.max(takes);
+        }
+        self.host_after(host, pause, HostEvent::Witness(WitnessEvent::Write));
+    }
+
+    fn read_returns(&mut self, host: NodeId, began_ms: u64) {
+        let (ended_ms, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
+        let service = self.witness_service(host);
+        service.is_reading = false;
+        let Some((setup, pace)) = service.setup.clone().map(|setup| (setup, service.pace)) else { return };
+        let Some(witness) = setup.witnesses.first().map(|witness| witness.id) else { return };
+        let SimWitness { rng, records, torn, .. } = &mut self.witness;
+        let beats = setup.slots.iter().filter_map(|(&writer, slot)| match records.get(slot) {
+            None => Some((writer, None)),
+            Some(it) => {
+                (it.host == writer && it.key == setup.key && !rng.chance(*torn)).then_some((writer, Some(it.beat)))
+            }
+        });
+        let news = match fault {
+            Some(fault) => News::ReadFailed(witness, fault),
+            None => News::Scan(Scan { witness, began_ms, ended_ms, beats: beats.collect() }),
+        };
+        self.tell_daemon(host, news);
+        if let Some(interval) = pace.interval(setup.token) {
+            self.read_after(host, interval.0.saturating_sub(ended_ms.saturating_sub(began_ms)));
+        }
+    }
+}
