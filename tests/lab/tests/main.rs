@@ -33,6 +33,7 @@ mod standstill;
 mod two_hosts;
 mod vanished_target;
 mod watchdog;
+mod witness;
 
 use std::process::ExitCode;
 
@@ -63,6 +64,7 @@ fn main() -> ExitCode {
         manual::tests(),
         standstill::tests(),
         dead_bmc::tests(),
+        witness::tests(),
         blocklist::tests(),
         watchdog::tests(),
         lab_network::tests(),

@@ -77,7 +77,7 @@ const ROTATING: &[Group] = &[
             &["libvirt/", "resources/", "cli/", "config/"],
         )
     },
-    with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/"]),
+    with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/", "lab/witness/"]),
     with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/vanished_target/"]),
     with_hosts(
