@@ -37,6 +37,7 @@ const PACKAGES: &[&str] =
 const SERVICES: &str = "\n## A service\n";
 const DRAIN: &str = "\n## Emptying a host\n";
 const STORAGE: &str = "\n## Until the guest writes again\n";
+const WITNESS: &str = "\n## The cost of the witness\n";
 
 /// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
@@ -59,14 +60,16 @@ pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
 }
 
 fn with_part(page: &str, part: Part, text: &str) -> String {
+    let (page, witness) = page.split_at(page.find(WITNESS).unwrap_or(page.len()));
     let (page, storage) = page.split_at(page.find(STORAGE).unwrap_or(page.len()));
     let (page, drain) = page.split_at(page.find(DRAIN).unwrap_or(page.len()));
     let (vms, services) = page.split_at(page.find(SERVICES).unwrap_or(page.len()));
     match part {
-        Part::Vms => format!("{text}{services}{drain}{storage}"),
-        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}{storage}"),
-        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}{storage}"),
-        Part::Storage => format!("{vms}{services}{drain}{STORAGE}\n{text}"),
+        Part::Vms => format!("{text}{services}{drain}{storage}{witness}"),
+        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}{storage}{witness}"),
+        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}{storage}{witness}"),
+        Part::Storage => format!("{vms}{services}{drain}{STORAGE}\n{text}{witness}"),
+        Part::Witness => format!("{vms}{services}{drain}{storage}{WITNESS}\n{text}"),
     }
 }
 

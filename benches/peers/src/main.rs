@@ -12,6 +12,7 @@ mod services;
 mod site;
 mod storage;
 mod summary;
+mod witness;
 
 use anyhow::{Result, ensure};
 use clap::Parser;
@@ -36,7 +37,7 @@ struct Options {
     /// Measure only this part, and keep the others on the page.
     #[arg(long)]
     part: Vec<Part>,
-    /// Measure `services`, `drain` and `storage` with these programs of Belay, and print the sections instead of writing the page.
+    /// Measure the parts other than `vms` with these programs of Belay, and print the sections instead of writing the page.
     /// `released` is a debug build of the last release, from tests/release/build.
     #[arg(long, value_parser = ["debug", "release", belay_lab::released::BUILD], conflicts_with = "rewrite")]
     build: Option<String>,
@@ -49,6 +50,7 @@ enum Part {
     Services,
     Drain,
     Storage,
+    Witness,
 }
 
 fn main() -> Result<()> {
@@ -57,7 +59,7 @@ fn main() -> Result<()> {
     let is_trial = options.build.is_some();
     ensure!(
         !is_trial || !options.part.contains(&Part::Vms),
-        "--build is only for the parts services, drain and storage"
+        "--build is only for the parts services, drain, storage and witness"
     );
     if is_wanted(Part::Vms) && !is_trial {
         measure_vms(&options)?;
@@ -68,6 +70,7 @@ fn main() -> Result<()> {
         (Part::Services, services::measure as fn(_, _) -> _),
         (Part::Drain, drain::measure),
         (Part::Storage, storage::measure),
+        (Part::Witness, witness::measure),
     ] {
         if !is_wanted(part) || options.rewrite {
             continue;

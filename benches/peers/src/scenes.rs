@@ -84,7 +84,7 @@ fn killed_vm(site: &Site, number: usize) -> Result<f64> {
 }
 
 /// Makes the host of all VMs fail, and waits until all run elsewhere.
-fn lost_host(site: &Site, fail: fn(&Host) -> Result<()>) -> Result<f64> {
+pub(crate) fn lost_host(site: &Site, fail: fn(&Host) -> Result<()>) -> Result<f64> {
     let start = Instant::now();
     fail(site.home())?;
     let mut last = start;
