@@ -42,8 +42,10 @@ impl Overview<'_> {
             if needs == ReadyFor::ResourceGroups && node.in_view() && node.readiness(needs) == Readiness::Ready {
                 continue;
             }
+            // A host that was fenced because of its heartbeat must not make the start wait all over again.
             if let Some(until) = unseen_until(node)
                 && record.last_owner.is_none()
+                && !(self.context.has_witness() && matches!(node.node_state, NodeState::Down(_)))
             {
                 if until > self.context.time {
                     return long(if is_unheard(node) {

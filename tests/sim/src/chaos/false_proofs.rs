@@ -9,9 +9,9 @@ use crate::rng::Rng;
 use crate::scenario::rules::{Operation, Outcome, ScriptedOutcome};
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::witness::WitnessFault;
+use belay_proto::RequestId;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::witness::Pulse;
-use belay_proto::{NodeId, RequestId};
 
 #[derive(Clone, Copy, Debug)]
 enum Lie {
