@@ -61,15 +61,15 @@ impl State {
         else {
             return false;
         };
-        // Members repeat their reports, so one may arrive after it was refuted. `Fencing::confirmed` rejects that of a
-        // method.
+        // Members repeat their reports, so one may arrive after it was refuted, and must not be held back again.
+        // `Fencing::confirmed` rejects the report of such a method, and that of a watchdog is rejected here.
         match outcome {
             FenceOutcome::Confirmed { method, .. } | FenceOutcome::FoundOff { method }
                 if victim.methods_survived.contains(method) =>
             {
                 return false;
             }
-            FenceOutcome::WatchdogFired if victim.outlived_watchdog => {
+            FenceOutcome::WatchdogFired if membership.get(node).is_some_and(|it| it.past_fencing.watchdog_failed) => {
                 fencing.failed(context, from, node, attempt, "its watchdog has not reset it", &[]);
                 return true;
             }
@@ -119,7 +119,6 @@ impl State {
                 (Vetoed::Method(method.clone()), format!("method {method}: the host kept writing to the storage"))
             }
             _ => {
-                victim.outlived_watchdog = true;
                 membership.note_watchdog_failed(node, true);
                 (Vetoed::Watchdog, "its watchdog has not reset it".to_owned())
             }

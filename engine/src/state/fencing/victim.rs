@@ -45,9 +45,6 @@ pub struct Victim {
     /// A report that the host is off, which waits for its heartbeat on the storage to stop (see `veto`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<super::veto::HeldReport>,
-    /// The host has kept writing after its watchdog should have reset it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub outlived_watchdog: bool,
 }
 
 /// One attempt to fence a host.
@@ -95,7 +92,6 @@ impl Victim {
             answered: false,
             fencer_was_lost: false,
             held: None,
-            outlived_watchdog: false,
         }
     }
 
@@ -156,7 +152,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, outlived_watchdog; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }
