@@ -42,10 +42,11 @@ impl Overview<'_> {
             if needs == ReadyFor::ResourceGroups && node.in_view() && node.readiness(needs) == Readiness::Ready {
                 continue;
             }
-            // A host that was fenced because of its heartbeat must not make the start wait all over again.
+            // A host that is proven down runs nothing, even if it has never reported its VMs.
+            let is_down = matches!(node.node_state, NodeState::Down(_));
             if let Some(until) = unseen_until(node)
                 && record.last_owner.is_none()
-                && !(self.context.has_witness() && matches!(node.node_state, NodeState::Down(_)))
+                && !(is_down && self.context.has(FeatureGate::UnverifiedHostsHoldStarts))
             {
                 if until > self.context.time {
                     return long(if is_unheard(node) {
