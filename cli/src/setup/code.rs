@@ -1,9 +1,9 @@
 //! The one-time code with which a host joins. It is short enough to type, and too long to guess.
 
 use crate::shared::console::Failure;
+use crate::shared::random;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::str::FromStr;
 
 /// Crockford's base 32, which omits letters that look like digits. Each character carries 5 bits.
@@ -18,8 +18,7 @@ pub(crate) struct Code(String);
 
 impl Code {
     pub(crate) fn new() -> io::Result<Self> {
-        let mut bytes = [0; LENGTH];
-        File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+        let bytes: [u8; LENGTH] = random::bytes()?;
         Ok(Self(bytes.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect()))
     }
 

@@ -17,6 +17,7 @@ pub(crate) mod mode;
 pub(crate) mod names;
 pub(crate) mod paths;
 pub(crate) mod planned;
+pub(crate) mod random;
 pub(crate) mod request;
 pub(crate) mod service_check;
 pub(crate) mod signs_of_life;

@@ -26,7 +26,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// A larger device is more likely the new disk of a VM, and takes long to read. Some arrays offer no LUN below 1 GiB.
+/// A larger device is more likely the new disk of a VM, and takes long to read.
 const DEVICE_BYTES_MAX: u64 = 4 << 30;
 /// A host reports that it cannot use a witness after 15 s.
 const USED_WITHIN: Duration = Duration::from_secs(25);

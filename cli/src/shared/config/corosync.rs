@@ -4,12 +4,12 @@
 use super::findings::cluster_of;
 use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, corosync_conf};
+use crate::shared::random;
 use belay_config::{Cluster, corosync, decode, edit};
 use belay_proto::NodeId;
 use belay_system::program::Program;
 use belay_system::{addresses, is_own};
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::time::Duration;
 
 /// Corosync's own tool creates keys of this length.
@@ -77,9 +77,7 @@ pub(crate) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<(), Failure>
 
 /// A new key for the whole cluster.
 pub(crate) fn new_key() -> io::Result<[u8; KEY_BYTES]> {
-    let mut key = [0; KEY_BYTES];
-    File::open("/dev/urandom")?.read_exact(&mut key)?;
-    Ok(key)
+    random::bytes()
 }
 
 /// The shell command that starts the cluster on a new host.

@@ -2,21 +2,16 @@
 
 use super::file::{FOLDER, open_direct, path_of, read_at, real_directory, with_access_to, write_at};
 use super::layout::{self, BLOCK, BYTES, Header};
+use crate::shared::random;
 use belay_proto::witness::{Witness, WitnessId};
 use nix::libc::O_EXCL;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
+use std::io::{self, ErrorKind, Seek, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 /// How much of a device is read at a time.
 const CHUNK: usize = 4 << 20;
-
-pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    Ok(bytes)
-}
 
 /// Allocates all blocks, so that heartbeats need no free space later. The header comes last, so that an interrupted
 /// attempt leaves no witness.
@@ -27,7 +22,7 @@ fn format(file: &File, id: WitnessId) -> io::Result<()> {
 }
 
 pub(crate) fn in_directory(directory: &Path) -> io::Result<WitnessId> {
-    let id = WitnessId(random()?);
+    let id = WitnessId(random::bytes()?);
     with_access_to(directory, || {
         let parent = real_directory(directory)?;
         match DirBuilder::new().mode(0o700).create(path_of(&parent).join(FOLDER)) {
@@ -103,7 +98,7 @@ impl Device {
     }
 
     pub(crate) fn format(&self) -> io::Result<WitnessId> {
-        let id = WitnessId(random()?);
+        let id = WitnessId(random::bytes()?);
         format(&self.file, id).map(|()| id)
     }
 }

@@ -10,7 +10,8 @@ mod workers;
 
 use crate::shared::console::Failure;
 use crate::shared::paths::state_dir;
-use crate::shared::witness::{create, saved_setup};
+use crate::shared::random;
+use crate::shared::witness::saved_setup;
 use belay_proto::witness::Key;
 use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
 use belay_system::file::{Access, replace};
@@ -19,12 +20,14 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::mpsc::{self, Receiver};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
 use threads::{Service, Wanted, lock, log, spawn};
 
 /// How many messages may wait for a `belayd` that does not read them. Later ones are dropped.
 const NEWS_QUEUE: usize = 64;
+const SAVE_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 pub(super) fn run(control_socket: &Path) -> Result<u8, Failure> {
     let socket = control_socket.with_file_name(SOCKET);
@@ -77,7 +80,7 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
                     });
                 }
                 Order::Read(pace) => service.change(|wanted| wanted.pace = pace),
-                Order::MakeKey => service.tell(News::Key(Key(create::random()?))),
+                Order::MakeKey => service.tell(News::Key(Key(random::bytes()?))),
                 Order::Create { .. } | Order::Delete(_) => drop(upkeep.try_send(order)),
             }
         }
@@ -104,17 +107,29 @@ fn send_news(service: &Service, outbox: &Receiver<News>) {
     }
 }
 
-/// The local disk can hang too, so this has its own thread.
+/// The local disk can hang too, so this has its own thread. A save that fails, as on a full disk, is retried.
 fn save_setups(setups: &Receiver<Option<Setup>>) {
     let file = state_dir().join(SAVED);
-    while let Ok(first) = setups.recv() {
-        let setup = setups.try_iter().last().unwrap_or(first);
-        if setup.is_none() && !file.exists() {
-            continue;
-        }
+    let mut unsaved = None;
+    loop {
+        let is_retry = match setups.recv_timeout(SAVE_AGAIN_AFTER) {
+            Ok(first) => {
+                unsaved = Some(setups.try_iter().last().unwrap_or(first));
+                false
+            }
+            Err(RecvTimeoutError::Timeout) => true,
+            Err(RecvTimeoutError::Disconnected) => return,
+        };
+        let Some(setup) = unsaved.take().filter(|setup| setup.is_some() || file.exists()) else { continue };
         let json = serde_json::to_vec(&setup).map_err(io::Error::from);
         if let Err(error) = json.and_then(|json| replace(&file, json, Access::PRIVATE)) {
-            log(&format!("cannot write {}, so the heartbeat needs belayd after a restart: {error}", file.display()));
+            if !is_retry {
+                log(&format!(
+                    "cannot write {}, so the heartbeat needs belayd after a restart: {error}",
+                    file.display()
+                ));
+            }
+            unsaved = Some(setup);
         }
     }
 }

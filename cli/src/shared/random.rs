@@ -1,0 +1,10 @@
+//! Random bytes for keys, codes and ids.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+pub(crate) fn bytes<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(bytes)
+}
