@@ -62,8 +62,9 @@ fn failover(site: &Site, witness: Witness) -> Result<[f64; 2]> {
     }
     machine::wait_until_calm()?;
     let signal = |name: &str| {
-        let survivors = site.lab.hosts().iter().skip(1).take_while(|_| witness == Witness::Hangs);
+        let survivors = if witness == Witness::Hangs { &site.lab.hosts()[1..] } else { &[] };
         survivors
+            .iter()
             .map(|host| host.must(&format!("systemctl kill --signal={name} belay-witness")))
             .collect::<Result<Vec<_>>>()
     };

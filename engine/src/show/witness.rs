@@ -80,11 +80,15 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
 fn failure_alarm(overview: Overview<'_>, witness: &Witness) -> Option<Alarm> {
     let mut members = members(overview, witness);
     if witness.mount.is_some() {
-        overview.context.witnesses.shared.get(&witness.id)?;
+        if !overview.context.witnesses.shared.contains(&witness.id) {
+            return None;
+        }
         members.retain(|(_, problem)| *problem != Some(Problem::Own(&Fault::NotMounted)));
     }
     members.retain(|(_, problem)| problem.is_some());
-    members.first()?;
+    if members.is_empty() {
+        return None;
+    }
     let text = format!(
         "the witness {} does not work: {}. Failover still works, but may not notice a false proof of fencing",
         clean(&witness.path),

@@ -138,7 +138,7 @@ impl State {
         Self::default()
     }
 
-    /// Turns off rolling updates and load balancing in the copy of the state that a what-if simulation uses, so that it
+    /// Turns off rolling updates, load balancing and witnesses in the copy of the state that a what-if simulation uses, so that it
     /// shows only the consequences of the simulated event.
     pub(crate) fn drop_planned_work(&mut self) {
         (self.context.patch, self.context.balances_at) = (None, Some(Timestamp(u64::MAX)));

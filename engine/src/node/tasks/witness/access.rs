@@ -52,7 +52,8 @@ impl AccessMonitor {
         let (me, overview, now) = (replica.me(), replica.state().overview(), step.now);
         let (context, known) = (overview.context, &overview.context.witnesses.access);
         let takes_part = context.has_witness() && !overview.needs_no_heartbeat(me);
-        let witnesses = Vec::from_iter(context.witness_list().map(|witness| witness.id).take_while(|_| takes_part));
+        let witnesses =
+            if takes_part { context.witness_list().map(|witness| witness.id).collect() } else { Vec::new() };
         self.observed.retain(|id, _| witnesses.contains(id));
         let limit_ms = FAILS_FOR_MS.max(context.cluster().map_or(0, |config| 4 * u64::from(config.totem.token_ms)));
         let is_old = |ms: u64| now.ms_since(ms) >= limit_ms;

@@ -179,7 +179,9 @@ impl WitnessTask {
 fn setup(replica: &Replica) -> Option<Setup> {
     let (me, overview) = (replica.me(), replica.state().overview());
     let context = overview.context;
-    (context.has_witness() && context.host(me).is_some()).then_some(())?;
+    if !context.has_witness() || context.host(me).is_none() {
+        return None;
+    }
     Some(Setup {
         witnesses: context.witness_list().cloned().collect(),
         key: context.witnesses.key.clone()?,
