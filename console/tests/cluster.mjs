@@ -290,7 +290,7 @@ console.log("── a host hangs, and its BMC is dead");
 await lab("run", "node2", `virsh -q define ${GUESTS}/db1.xml && virsh -q start db1 && belay vm add db1 --yes`);
 await first.getByText("2 of 2 VMs running").waitFor();
 await lab("hang", "node2");
-const night = `db1 and web1 are probably down. node2 is lost, and its BMC (${BMC_ADDRESS}) does not answer. Make sure that node2 is off, then run: belay ack-fence node2`;
+const night = `db1 and web1 are probably down. node2 is lost, and its BMC (${BMC_ADDRESS}) does not answer. node2 is silent everywhere. Make sure that node2 is off, then run: belay ack-fence node2`;
 await first.locator(".pf-m-danger", { hasText: night }).waitFor();
 await heading(first, "office: 2 VMs are probably down");
 await inspect(first, "night");
