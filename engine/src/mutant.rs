@@ -53,6 +53,8 @@ mutants! {
     RingMemberIsConfirmedOff,
     /// A proof counts although the host still writes its heartbeat to the storage.
     HeartbeatsAreIgnored,
+    /// A host confirms a hand-over without having stopped its services.
+    HandOverStopsNothing,
     /// Two members fence the same victim at once.
     TwoFencers,
     /// No member takes over if the one that should switch on a fenced host dies.

@@ -307,6 +307,8 @@ rules! {
         /// Hosts wrote no heartbeats to the shared storage, so a false proof about a host that was cut off started its
         /// VMs a second time.
         WitnessesVeto,
+        /// The services of a host that was cut off and could not be fenced stayed there until an administrator acted.
+        HostsHandOver,
     }
 }
 

@@ -9,6 +9,7 @@
 //! | `/run/belay/alive` | Until when `belayd` counts as alive, and whether it has quorum |
 //! | `/run/belay/permits/NAME` | Until when libvirt may start the VM in any case. With the word [`ALONE`], only while `belayd` has no quorum here |
 //! | `/run/belay/arrivals/NAME` | The hook's own note: until when it expects the start of a migrating VM |
+//! | `/run/belay/handed-over` | Empty, and read only by `belayd`. While it exists, `belayd` does not count as alive |
 //! | `/var/lib/belay/vms/NAME`, `uuid=UUID` | Empty. Protects the VM after a boot, until `belayd` has joined |
 //!
 //! Times are in seconds since the host booted, as in `/proc/uptime`, so changes of the wall clock have no effect.
@@ -26,6 +27,8 @@ pub const ALONE: &str = "alone";
 pub const ARRIVALS: &str = "arrivals";
 /// The file that `belayd` renews.
 pub const ALIVE: &str = "alive";
+/// The file that exists from the beginning of a hand-over until the host has quorum again.
+pub const HANDED_OVER: &str = "handed-over";
 
 /// A dummy VM for testing the hook, which always refuses to start it and prints [`WORKS`].
 ///

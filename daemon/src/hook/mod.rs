@@ -10,7 +10,7 @@ mod permit;
 #[cfg(test)]
 mod tests;
 
-use belay_proto::hook::{ALIVE, ARRIVALS, PERMITS, VMS, file, until};
+use belay_proto::hook::{ALIVE, ARRIVALS, HANDED_OVER, PERMITS, VMS, file, until};
 use belay_system::file::{Access, replace_unsynced};
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -91,6 +91,22 @@ impl HookFiles {
     pub fn alive(&self, within: Duration, quorate: bool) -> Result<(), HookError> {
         let word = if quorate { "quorate" } else { "inquorate" };
         self.write(Some(self.run.join(ALIVE)), &format!("{} {word}\n", uptime_deadline(within)?))
+    }
+
+    /// Whether this host has begun to hand its services over, and has not had quorum since.
+    #[must_use]
+    pub fn has_handed_over(&self) -> bool {
+        self.run.join(HANDED_OVER).exists()
+    }
+
+    /// Records that for the next run of the daemon.
+    ///
+    /// # Errors
+    /// When the file cannot be created or removed.
+    pub fn set_handed_over(&self, has_handed_over: bool) -> Result<(), HookError> {
+        let file = self.run.join(HANDED_OVER);
+        let done = if has_handed_over { File::create(&file).map(drop) } else { fs::remove_file(&file) };
+        done.map_err(|error| HookError { file: file.display().to_string(), error })
     }
 
     /// Replaces a file atomically, because the hook may read it at any time.

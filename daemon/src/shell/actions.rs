@@ -70,6 +70,10 @@ impl Shell {
                 Action::RestartHypervisor => self.restart_libvirt(),
                 Action::Patch => self.start_patch_unit(),
                 Action::StopAlone(assignments) => self.assign_services(assignments),
+                Action::RefuseIncomingMigrations => {
+                    self.hook.iter_mut().for_each(|hook| hook.set_handed_over(true));
+                    self.renew_hook_heartbeat();
+                }
                 Action::LeaveRing => self.on_ready_to_leave(),
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(asked, timeout),
                 Action::KeepWatchdog { asked, resets_within } => self.watchdog.resume_inherited(asked, resets_within),

@@ -25,6 +25,8 @@ pub(super) struct HookUpdater {
     /// The failed writes to retry: for each VM, whether it may start here, and the reason to show.
     unwritten: BTreeMap<String, (bool, String)>,
     has_failed: bool,
+    /// The cluster does not look for VMs on a host that has handed over, so the hook must let none migrate to it.
+    has_handed_over: bool,
     /// Sends the names of the protected VMs to a thread that saves them on disk, which may hang.
     keep: Sender<BTreeSet<String>>,
     keeper: JoinHandle<()>,
@@ -44,6 +46,7 @@ impl HookUpdater {
             }
         });
         Self {
+            has_handed_over: files.has_handed_over(),
             files,
             services_seen: None,
             unmanaged: Vec::new(),
@@ -115,8 +118,19 @@ impl HookUpdater {
         for (vm, (start, why)) in mem::take(&mut self.unwritten) {
             self.allow(vm, start, why);
         }
-        let written = self.files.alive(within, quorate);
+        if quorate {
+            self.set_handed_over(false);
+        }
+        let written = self.files.alive(if self.has_handed_over { Duration::ZERO } else { within }, quorate);
         self.log_first_failure(written);
+    }
+
+    /// Takes effect with the next heartbeat.
+    pub(super) fn set_handed_over(&mut self, has_handed_over: bool) {
+        if mem::replace(&mut self.has_handed_over, has_handed_over) != has_handed_over {
+            let written = self.files.set_handed_over(has_handed_over);
+            self.log_first_failure(written);
+        }
     }
 
     /// Removes the protection of all VMs, because this host was removed from the cluster.
@@ -314,6 +328,25 @@ mod tests {
             assert!(host.says("web1").starts_with(said), "{}", host.says("web1"));
         }
         end(hook);
+    }
+
+    #[test]
+    fn after_a_hand_over_no_daemon_counts_as_alive_until_it_has_quorum() {
+        let host = Host { folder: tempfile::tempdir().unwrap() };
+        let is_alive = |hook: &mut HookUpdater, quorate| {
+            hook.alive(Duration::from_secs(3600), quorate);
+            let text = std::fs::read_to_string(host.folder.path().join("run/alive")).unwrap();
+            let now = belay_proto::hook::until(&std::fs::read_to_string("/proc/uptime").unwrap(), Duration::ZERO);
+            text.split(' ').next().unwrap().parse::<u64>().unwrap() > now.unwrap()
+        };
+        let mut hook = HookUpdater::new(host.files());
+        assert!(is_alive(&mut hook, false));
+        hook.set_handed_over(true);
+        assert!(!is_alive(&mut hook, false));
+        let mut restarted = HookUpdater::new(host.files());
+        assert!(!is_alive(&mut restarted, false));
+        assert!(is_alive(&mut restarted, true));
+        assert!(is_alive(&mut HookUpdater::new(host.files()), false));
     }
 
     #[test]

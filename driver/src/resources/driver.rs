@@ -103,7 +103,8 @@ impl ResourceDriver {
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
         let before = std::mem::replace(&mut self.assignments, assignments);
-        let tasks: BTreeMap<_, _> = self.assignments.work.iter().filter_map(Task::of).collect();
+        let Assignments { work, hands_over, .. } = &self.assignments;
+        let tasks: BTreeMap<_, _> = work.iter().filter_map(|work| Task::of(work, *hands_over)).collect();
         for (name, service) in &mut self.services {
             // New work is not delayed by the backoff of an earlier call or recovery.
             if tasks.get(name).map(Task::job) != self.tasks.get(name).map(Task::job) {

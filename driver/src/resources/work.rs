@@ -23,7 +23,7 @@ const INTERRUPTIONS_MAX: u32 = 3;
 const HELD_FOR: Duration = Duration::from_secs(10);
 /// How often the start checks for that confirmation.
 const HELD_AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// The interval between attempts to stop a stray copy.
+/// The interval between attempts to stop a stray copy, or a group that is handed over.
 const STRAY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 const IN_THE_WAY: &str = "another host may still be using this service's IP address or device";
@@ -39,6 +39,8 @@ pub(super) struct Job {
 enum Kind {
     Start,
     Stop,
+    /// A stop for a hand-over, which is repeated for as long as it is listed.
+    HandOver,
     StopStray,
     Probe,
     Convalesce,
@@ -56,9 +58,10 @@ impl Task {
     }
 
     /// `None` if the work is not about a resource group.
-    pub(super) fn of(work: &Work) -> Option<(ServiceName, Self)> {
+    pub(super) fn of(work: &Work, hands_over: bool) -> Option<(ServiceName, Self)> {
         let (kind, of) = match &work.what {
             WorkKind::Start(of) => (Kind::Start, of),
+            WorkKind::Stop(of) if hands_over => (Kind::HandOver, of),
             WorkKind::Stop(of) => (Kind::Stop, of),
             WorkKind::StopStray(of) => (Kind::StopStray, of),
             WorkKind::Probe(of) => (Kind::Probe, of),
@@ -76,7 +79,7 @@ impl Service {
     /// Begins the work, or reports its outcome at once if it needs no call or cannot be done.
     pub(super) fn work(&mut self, facts: Facts<'_>, Task { job, tree }: &Task, out: &mut Output) {
         let (service, name) = (&facts.assigned.service, facts.name());
-        if self.done.iter().any(|done| done == job || done.epoch > job.epoch) {
+        if job.kind != Kind::HandOver && self.done.iter().any(|done| done == job || done.epoch > job.epoch) {
             return;
         }
         let may_run = facts.view.may_run();
@@ -116,7 +119,7 @@ impl Service {
                     Kind::Start if facts.state.is_tested => Order::Test { name, tree: tree.clone() },
                     Kind::Start => Order::Start { name, tree: tree.clone() },
                     Kind::Convalesce => Order::Convalesce { name },
-                    Kind::Stop | Kind::StopStray | Kind::Probe => Order::Stop { name },
+                    Kind::Stop | Kind::HandOver | Kind::StopStray | Kind::Probe => Order::Stop { name },
                 };
                 return self.call(Purpose::Work(*job), order, out);
             }
@@ -136,7 +139,11 @@ impl Service {
         let result = match (answer, presence) {
             (Answer::Failed(reason), _) => Err(reason),
             (_, Presence::Remains(reason)) => Err(reason.clone()),
-            (Answer::Done, Presence::Running(_)) if !matches!(work.1.kind, Kind::Stop | Kind::StopStray) => Ok(()),
+            (Answer::Done, Presence::Running(_))
+                if !matches!(work.1.kind, Kind::Stop | Kind::HandOver | Kind::StopStray) =>
+            {
+                Ok(())
+            }
             (_, Presence::Absent) if self.held.is_some_and(|(held, _)| held == work.1) => Err(IN_THE_WAY.to_owned()),
             _ => Err("the resource agent left the service in an unexpected state".to_owned()),
         };
@@ -163,13 +170,17 @@ impl Service {
                 WorkOutcome::Convalesced { trouble: result.err() }
             }
             (Kind::Start, Err(reason)) if !may_run => WorkOutcome::StartFailed { reason },
-            (Kind::Stop, _) if !may_run => WorkOutcome::Stopped,
+            (Kind::Stop | Kind::HandOver, _) if !may_run => WorkOutcome::Stopped,
             (Kind::StopStray, _) if !may_run => WorkOutcome::StrayStopped,
-            (Kind::Start | Kind::Stop, Err(reason)) => WorkOutcome::StopFailed { reason },
+            (Kind::Start | Kind::Stop | Kind::HandOver, Err(reason)) => WorkOutcome::StopFailed { reason },
             // A stray copy may be writing to the same device as the owner, so keep trying to stop it indefinitely.
             _ => return self.not_before = Some(now + STRAY_AGAIN_AFTER),
         };
         self.has_reported_copy &= may_run;
+        if job.kind == Kind::HandOver {
+            self.not_before = Some(now + STRAY_AGAIN_AFTER);
+            return out.report(EntryPayload::Outcome { service: service.clone(), epoch: job.epoch, outcome });
+        }
         self.finish(service, job, outcome, out);
     }
 

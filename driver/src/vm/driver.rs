@@ -161,8 +161,7 @@ impl VmDriver {
 
     /// Rebuilds the tasks from the latest list, and returns the services whose jobs have changed their `WorkStatus`.
     fn take_tasks(&mut self) -> Vec<ServiceName> {
-        let Assignments { work, services, .. } = &*self.assignments;
-        let tasks = work.iter().filter_map(|work| Task::of(work, services));
+        let tasks = self.assignments.work.iter().filter_map(|work| Task::of(work, &self.assignments));
         self.tasks = tasks.filter(|task| task.id.service.kind() == self.settings.kind).collect();
         let listed: BTreeSet<&WorkId> = self.tasks.iter().map(|task| &task.id).collect();
         self.worked_on = Arc::new(self.tasks.iter().map(|task| task.id.service.clone()).collect());
@@ -303,7 +302,7 @@ impl VmDriver {
             ensure_agent(&mut self.agents, uri, &mut self.out);
             match id.kind {
                 Kind::Start => self.starts.enqueue(id.service.clone()),
-                Kind::Stop => self.stops.enqueue(id.service.clone()),
+                Kind::Stop | Kind::HandOver => self.stops.enqueue(id.service.clone()),
                 // These are cheap or urgent, so they have no limit.
                 Kind::Migrate | Kind::Probe | Kind::StopStray => self.ready.push_back(id.service.clone()),
             }
@@ -345,7 +344,7 @@ impl VmDriver {
         let Some(job) = self.jobs.remove(&ended.service) else { return };
         self.starts.leave(&ended.service);
         self.stops.leave(&ended.service);
-        if ended.outcome.is_some() {
+        if ended.outcome.is_some() && job.id().kind != Kind::HandOver {
             let WorkId { service, epoch, kind } = job.id().clone();
             let (newest, kinds) = self.done.entry(service).or_insert_with(|| (epoch, BTreeSet::new()));
             if *newest < epoch {
@@ -470,8 +469,10 @@ impl VmDriver {
 
 /// Whether this work, or work of a newer epoch, was done and reported.
 fn already_done(done: &BTreeMap<ServiceName, (OwnershipEpoch, BTreeSet<Kind>)>, id: &WorkId) -> bool {
-    done.get(&id.service)
-        .is_some_and(|(epoch, kinds)| id.epoch < *epoch || id.epoch == *epoch && kinds.contains(&id.kind))
+    id.kind != Kind::HandOver
+        && done
+            .get(&id.service)
+            .is_some_and(|(epoch, kinds)| id.epoch < *epoch || id.epoch == *epoch && kinds.contains(&id.kind))
 }
 
 /// Requests an agent when a hypervisor is used for the first time.

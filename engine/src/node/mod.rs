@@ -126,7 +126,11 @@ impl Node {
                     replica.propose(step, what);
                 }
             }
-            Event::Report(what) => replica.report(step, what),
+            Event::Report(what) => {
+                if tasks.hand_over.note(&what) {
+                    replica.report(step, what);
+                }
+            }
             Event::Health(report) => tasks.health.set_report(replica, step, report),
             Event::Addresses(addresses) => tasks.health.set_addresses(addresses),
             Event::Networks(networks) => tasks.health.set_networks(networks),
@@ -165,8 +169,15 @@ impl Node {
             replica.propose(step, what);
         }
 
+        // A host that is leaving may be stopping its services already, and must not get a second list of stops.
+        tasks.hand_over.end_if_joined(replica);
+        if !tasks.leaving.has_begun() {
+            let request = tasks.witness.request_to_this_host(replica, step.now);
+            tasks.hand_over.advance(replica, step, &mut tasks.drivers, request);
+        }
+
         // A drained host closes its witnesses before it leaves, and a host writes its heartbeat before it gets work.
-        tasks.witness.advance(replica, step);
+        tasks.witness.advance(replica, step, tasks.hand_over.answer());
 
         // Shutdown and departure. The watchdog comes first, because this host must not leave while it is armed.
         tasks.lease.arm_or_disarm_watchdog(replica, step);
@@ -206,7 +217,9 @@ impl Node {
 
         // Committed answers go to clients, and committed work goes to drivers.
         tasks.requests.answer(replica, step);
-        tasks.drivers.hand_out(replica, step);
+        if !tasks.hand_over.holds_work() {
+            tasks.drivers.hand_out(replica, step);
+        }
     }
 
     fn rely_on_quorum(&mut self, step: &mut Step, ring: RingId, quorate: bool) {

@@ -41,7 +41,8 @@ impl Node {
                 }
             }
             if member.local
-                && let Some(words) = self.tasks.leaving.describe()
+                && let Some(words) =
+                    self.tasks.leaving.describe().or(self.tasks.hand_over.describe().map(str::to_owned))
             {
                 member.detail = words;
             }

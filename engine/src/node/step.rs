@@ -273,9 +273,12 @@ pub enum Action {
     Patch,
     /// The whole cluster is shutting down. Ask the operating system to power this host off cleanly.
     PowerOff,
-    /// This host is shutting down without quorum. Give this list of stops only to the drivers of services, because the
-    /// cluster has not decided it.
+    /// This host is shutting down or handing over without quorum. Give this list of stops only to the drivers of
+    /// services, because the cluster has not decided it.
     StopAlone(Assignments),
+    /// This host begins to hand its services over, after which the cluster does not look for VMs here. Have libvirt
+    /// refuse migrations to it until the drivers may act again, even if the daemon is restarted in between.
+    RefuseIncomingMigrations,
     /// Leave the ring and exit.
     LeaveRing,
     /// Let corosync stop.

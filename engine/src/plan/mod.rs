@@ -33,6 +33,7 @@ mod failback_targets;
 mod fence_requests;
 mod fencing;
 mod groups;
+mod hand_over;
 mod hangs;
 mod health;
 mod homes;
@@ -87,6 +88,7 @@ const PLANS: &[Plan] = &[
     leaving::PLAN,
     reboots::PLAN,
     fence_requests::PLAN,
+    hand_over::DOUBT,
     lock_managers::DOUBT,
     fencing::PLAN,
     switch_on::PLAN,
@@ -107,6 +109,7 @@ const PLANS: &[Plan] = &[
     dependants::PLAN,
     failback::PLAN,
     balance::PLAN,
+    hand_over::ASK,
     watchdogs::PLAN,
 ];
 

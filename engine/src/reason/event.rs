@@ -1,6 +1,7 @@
 //! The facts of an event. A new kind of event gets a variant here, and its sentence in `show/events.rs`.
 
 use super::{VmFault, WaitReason};
+use belay_proto::Span;
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::migration::ForeignJob;
 use belay_proto::witness::Pulse;
@@ -86,6 +87,23 @@ pub enum EventDetail {
         /// Who declared it off.
         claim: Vetoed,
     },
+    /// The members ask a host to hand its services over.
+    HandOverRequested {
+        /// The host.
+        host: String,
+    },
+    /// A host has confirmed that it runs no service.
+    HandedOver {
+        /// The host.
+        host: String,
+        /// The time since it became a victim.
+        took: Span,
+    },
+    /// The cluster needs proof that a host which has handed over is off.
+    HandOverDoubted {
+        /// The host.
+        host: String,
+    },
 }
 
 /// The source of a claim that a heartbeat has refuted.
@@ -104,7 +122,7 @@ belay_proto::since! {
         V0_4: Waits(reason), Fault { host, fault }, DiskLocked(lock), LockRemoved { host, image, holder },
             LockNotRemoved { host, image, error }, MigrationPostponed { to, job }, JobAborted { host, job },
             StopWithdrawn { host, error }, WitnessCreated { path }, WitnessRetired { path }, Heartbeat { host, pulse },
-            ProofVetoed { host, claim };
+            ProofVetoed { host, claim }, HandOverRequested { host }, HandedOver { host, took }, HandOverDoubted { host };
     }
     enum Vetoed { V0_4: Method(name), Watchdog, Administrator(user); }
 }

@@ -71,5 +71,14 @@ fn describe(context: &Context, detail: &EventDetail) -> String {
             };
             format!("{host} still writes to the storage, although {although}")
         }
+        EventDetail::HandOverRequested { host } => {
+            format!("{host} cannot be fenced, so it is asked through the storage to stop its services")
+        }
+        EventDetail::HandedOver { host, took } => {
+            format!("{host} has confirmed through the storage that its services have stopped, {took} after it was lost")
+        }
+        EventDetail::HandOverDoubted { host } => {
+            format!("{host} counts as lost again, because its hand-over does not prove that it is off")
+        }
     }
 }

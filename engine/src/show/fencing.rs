@@ -34,14 +34,14 @@ fn is_not_fenced(fencing: &Fencing, node: NodeId) -> bool {
 
 /// The hosts that Belay cannot fence, or does not switch on again.
 pub(super) fn victim_alarms(state: &State) -> impl Iterator<Item = Alarm> {
-    let overview = state.overview();
-    let of_victims =
-        state.fencing().victims().filter_map(move |(node, victim)| not_fenced_alarm(overview, node, victim));
-    of_victims.chain(overview.membership.iter().filter_map(|(node, record)| stays_off_alarm(state, node, record)))
+    let of_victims = state.fencing().victims().filter_map(|(node, victim)| not_fenced_alarm(state, node, victim));
+    of_victims
+        .chain(state.overview().membership.iter().filter_map(|(node, record)| stays_off_alarm(state, node, record)))
 }
 
 /// The alarm for a host that could not be fenced. Its text says what is down, why, and what to do, in this order.
-fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Option<Alarm> {
+fn not_fenced_alarm(state: &State, node: NodeId, victim: &Victim) -> Option<Alarm> {
+    let overview = state.overview();
     let Overview { context, membership, services } = overview;
     let name = context.node_name(node);
     let (kind, why) = match &victim.last_failure {
@@ -73,7 +73,9 @@ fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Op
         format!("Make sure that {name} is off, then run: belay ack-fence {name}")
     };
     let pulse = super::witness::describe_pulse(overview, node).map(|pulse| format!("{name} is {pulse}. "));
-    let text = format!("{fates}{daemon}{name} is lost, and {why}. {}{advice}", pulse.unwrap_or_default());
+    let hand_over = super::hand_over::describe(state, node, victim).map(|sentence| sentence + ". ");
+    let witness: String = pulse.into_iter().chain(hand_over).collect();
+    let text = format!("{fates}{daemon}{name} is lost, and {why}. {witness}{advice}");
     let waiting = services.on(node).filter(|(_, record)| record.waits_for_proof(node)).map(|(name, _)| name);
     let mut alarm = kind.alarm(text).on([name]).of(waiting);
     if in_ring || writes {
@@ -82,7 +84,7 @@ fn not_fenced_alarm(overview: Overview<'_>, node: NodeId, victim: &Victim) -> Op
     Some(alarm)
 }
 
-/// The alarm for a host that is off, and that neither Belay nor its watchdog will bring back.
+/// The alarm for a host that counts as down, and that neither Belay nor its watchdog will bring back.
 fn stays_off_alarm(state: &State, node: NodeId, record: &NodeRecord) -> Option<Alarm> {
     let context = state.overview().context;
     let name = context.node_name(node);
@@ -91,6 +93,11 @@ fn stays_off_alarm(state: &State, node: NodeId, record: &NodeRecord) -> Option<A
             "could not be powered on",
             format!("Power it on by hand, or repair its fence device and run: belay switch-on {name}"),
         ),
+        (None, NodeState::Down(proof)) if record.is_missed() && proof.is_hand_over() => {
+            let risk = quorum_risk(state);
+            let text = format!("{name} is cut off and has handed its services over{risk}. Repair its network");
+            return Some(AlarmKind::HostHandedOver.alarm(text).on([name]));
+        }
         (None, NodeState::Down(proof)) if record.is_missed() && proof.is_blocklisted() => (
             "stays on Ceph's blocklist until it boots",
             "Restore its power, or reset it if it is still running".to_owned(),

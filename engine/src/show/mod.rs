@@ -12,6 +12,7 @@ mod events;
 mod fencing;
 mod forecast;
 mod guests;
+mod hand_over;
 mod health;
 mod hosts;
 mod member_fencing;

@@ -259,6 +259,8 @@ impl State {
     pub(super) fn stop_asking_down_hosts(&mut self) {
         let over = |id: &NodeId| {
             matches!(self.membership.node_state(*id), None | Some(NodeState::Down(_) | NodeState::Left { .. }))
+                // This host will count as lost again if a service waits for it.
+                && !self.membership.get(*id).is_some_and(NodeRecord::has_handed_over)
         };
         let asked = self.services.with(IndexKey::InDoubt);
         let asked = asked.flat_map(|(name, record)| record.unanswered.iter().map(move |id| (name, *id)));

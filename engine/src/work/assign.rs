@@ -16,6 +16,9 @@ use belay_proto::{FeatureGate, Index, NodeId, OwnershipEpoch, ServiceName, Span}
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The longest time that a guest gets to shut down in a hand-over.
+const HAND_OVER_STOP_TIMEOUT: Span = Span::seconds(30);
+
 impl State {
     /// Everything that a host's drivers need: the work whose deciding entry is committed, and the state that lets them
     /// tell whether an observation is news to the cluster.
@@ -54,6 +57,7 @@ impl State {
         changed |= std::mem::replace(&mut assignments.withdraws_stops, withdraws_stops) != withdraws_stops;
         let hardware_counts = self.overview().context.has(FeatureGate::HardwareCounts);
         changed |= std::mem::replace(&mut assignments.hardware_counts, hardware_counts) != hardware_counts;
+        changed |= std::mem::take(&mut assignments.hands_over);
         changed |= assign_unmanaged(self, me, assignments);
         changed |= addresses::assign(self.overview(), committed, assignments);
         changed |= order_check(self, me, &mut assignments.check);
@@ -96,6 +100,21 @@ impl State {
                 Some(Work { decided: record.decided, what: WorkKind::Stop(subject_of_work(self, me, name, record)?) })
             })
             .collect()
+    }
+
+    /// The stops that are due on a host that is handing over, if these services are left. Dependants come first.
+    ///
+    /// A hand-over replaces fencing, which would give guests no time at all, and ignores `no_kill`.
+    pub(crate) fn stops_for_hand_over(&self, me: NodeId, left: &BTreeSet<ServiceName>) -> Vec<Work> {
+        let needed = self.overview().context.needed_by(left.iter());
+        let stop = |name: &ServiceName| {
+            let record = self.service(name)?;
+            let mut work = subject_of_work(self, me, name, record)?;
+            let policy = &mut work.service.policy;
+            (policy.stop_timeout, policy.no_kill) = (policy.stop_timeout.min(HAND_OVER_STOP_TIMEOUT), false);
+            Some(Work { decided: record.decided, what: WorkKind::Stop(work) })
+        };
+        left.iter().filter(|name| !needed.contains(name)).filter_map(stop).collect()
     }
 }
 

@@ -266,6 +266,10 @@ pub struct Assignments {
     pub hardware_counts: bool,
     /// Whether the cluster can withdraw a stop that has not reached libvirt. If not, the host keeps retrying the stop.
     pub withdraws_stops: bool,
+    /// The host has no quorum, and is handing its services over. The stops in `work` are then not the cluster's
+    /// decisions, and their epochs may not be committed. So drivers repeat them for as long as they are listed, and do
+    /// not remember them as done. Inventories include the VMs that are arriving by migration.
+    pub hands_over: bool,
     /// Whether all definitions are committed. Until then, no host may remove one from libvirt.
     pub definitions_settled: bool,
     /// The unmanaged domains on this host, as the cluster state has them.

@@ -279,6 +279,10 @@ Host {
         "The host is down, and Belay will not power it on. Belay does that only for a host that it has powered off itself, and stops \
          trying after five attempts. Until the host is back, the cluster has less capacity and fewer votes for quorum. [Power it \
          on](fencing.md#power-on-a-host). If it is meant to stay off, `belay maintenance node2` clears the alarm."
+    HostHandedOver "host-handed-over" "A host is cut off, and has handed its VMs over" ["belay why HOST"]
+        "The host lost its connection to the cluster and could not be fenced, so it has [stopped its VMs](witness.md#hand-over), \
+         and other hosts have started them. It is still running, and so are any VMs there that Belay does not manage. Repair its \
+         network, and it rejoins without a reboot. Also find out why fencing failed, because a host that crashes cannot hand over."
     FenceMethodWrong "fence-method-wrong" "Belay has stopped using a fence method" ["belay fence test HOST"]
         "The fence method appears to control another machine, or has left its host running. Check whether another machine has lost \
          power. Then [correct the address, outlet or cable](fence-devices.md#wrong-address-outlet-or-cable), and test the method. \

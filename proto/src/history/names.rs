@@ -309,6 +309,9 @@ V0_4 {
             "Belay cannot check the heartbeat of a lost host on every witness, so it relies on fencing alone."
         ProofVetoed "proof-vetoed" Error
             "A host has kept writing its heartbeat after a fence device, its watchdog or an administrator declared it off."
+        HandOverRequested "hand-over-requested" Warning
+            "A host that is cut off could not be fenced, so the members ask it through the storage to stop its VMs."
+        HandedOver "handed-over" Notice "A host that is cut off has confirmed that its VMs have stopped, so they can start elsewhere."
     }
     Member {
         WitnessCreated "witness-created" Info "Belay has created a witness beside the disks of VMs."

@@ -8,7 +8,8 @@ const NAMES: &str = "
     date-adjusted decision-refused definition-differs definition-in-force definition-kept definition-reverted
     definition-set-aside dependency-gone died disabled disabled-by-upgrade disarmed disk-chosen disk-locked
     disks-changed drain-blocked enabled ended-for-hang ended-with-host fails-back fencing-attempted fencing-averted
-    fencing-decided fencing-failed fencing-requested frozen frozen-by-guard hangs heartbeat-unchecked host-assumed-off
+    fencing-decided fencing-failed fencing-requested frozen frozen-by-guard hand-over-requested
+    handed-over hangs heartbeat-unchecked host-assumed-off
     host-emptied-for-fencing host-empty host-excluded host-fenced host-gives-up host-healthy host-is-silent
     host-joined host-leaves host-left host-left-out host-lost host-may-be-back host-stays host-stays-off
     host-still-writes host-trusted host-unhealthy hosts-power-off hypervisor-answers hypervisor-restarts

@@ -4,6 +4,7 @@
 //! members agree on. [`service`] has the messages between `belayd` and the program that accesses the storage.
 
 mod bytes;
+pub mod hand_over;
 pub mod service;
 
 use crate::{Index, NodeId, Timestamp};
@@ -113,6 +114,15 @@ pub enum Report {
     Access(BTreeMap<WitnessId, Access>),
     /// What it has read about absent hosts.
     Read(BTreeMap<NodeId, Reading>),
+    /// It has read an absent host's answer to the request for a hand-over.
+    Answered {
+        /// The host.
+        host: NodeId,
+        /// The boot that wrote the answer, as in its heartbeats.
+        boot: u64,
+        /// The answer.
+        answer: hand_over::Answer,
+    },
 }
 
 /// A witness in the status.
@@ -138,5 +148,7 @@ crate::since! {
     struct Reading { V0_4: pulse, wrote_after, as_of; }
     enum Fault { V0_4: NoService, NotMounted, Missing, Damaged, Hangs, Fails(error); }
     struct Access { V0_4: fault, is_shared, misses; }
-    enum Report { V0_4: Created(witness), Retired(id), Key(key), Access(access), Read(readings); }
+    enum Report {
+        V0_4: Created(witness), Retired(id), Key(key), Access(access), Read(readings), Answered { host, boot, answer };
+    }
 }

@@ -3,6 +3,7 @@
 //! Only the service accesses witnesses, because shared storage can hang. It keeps writing while `belayd` or corosync is
 //! stopped, as the VMs do. It decides nothing: `belayd` says what to use, and judges what was read.
 
+use super::hand_over::Message;
 use super::{Fault, Key, Slots, Witness, WitnessId};
 use crate::{NodeId, Span};
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,8 @@ pub enum Order {
     Use(Option<Setup>),
     /// Read this often.
     Read(Pace),
+    /// Put this into the heartbeats, for as long as the connection lasts.
+    Say(Message),
     /// Answer with [`News::Key`].
     MakeKey,
     /// Create a witness on the shared file system that has the most disks, and answer with [`News::Created`]. Do
@@ -95,6 +98,14 @@ pub struct Beat {
     pub counter: u64,
 }
 
+impl Beat {
+    /// The hash by which heartbeats name a boot.
+    #[must_use]
+    pub fn boot_of(boot_id: &str) -> u64 {
+        crate::hash::of(boot_id.as_bytes())
+    }
+}
+
 /// One read of all heartbeats on a witness. The times are those of the monotonic clock that `belayd` uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {
@@ -106,6 +117,8 @@ pub struct Scan {
     pub ended_ms: u64,
     /// Each host's heartbeat, or `None` if it has never written one. A host with an invalid record is left out.
     pub beats: BTreeMap<NodeId, Option<Beat>>,
+    /// What these heartbeats say, if anything.
+    pub messages: BTreeMap<NodeId, Message>,
 }
 
 /// A message for the engine.

@@ -135,6 +135,7 @@ impl Fed {
                     | Action::ReleaseRing
                     | Action::PowerOff
                     | Action::StopAlone(_)
+                    | Action::RefuseIncomingMigrations
                     | Action::Log(..) => {}
                 }
             }

@@ -6,15 +6,20 @@
 //! | block | content |
 //! |---|---|
 //! | 0 | the header: `BELAYWIT`, the format (4 bytes), the witness's id (16) |
-//! | 1 to 256 | the heartbeat of each slot: its kind, 1 (4 bytes), the node id (4), the boot (8), the counter (8) |
+//! | 1 to 256 | the heartbeat of each slot: its kind, 1 (4 bytes), the node id (4), the boot (8), the counter (8), a message |
 //! | 257 to 1280 | four blocks for each slot, reserved |
+//!
+//! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1) and
+//! its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the term (8),
+//! the index (8) and the hash of the services (8).
 //!
 //! The last 32 bytes of a heartbeat's record are an HMAC-SHA-256 of the format, the witness's id, the slot (2 bytes)
 //! and the record's other 480 bytes. So a record cannot be forged, or be copied to another slot or witness.
 
-use belay_proto::NodeId;
+use belay_proto::witness::hand_over::{Answer, Message, Progress, REQUESTS_MAX, Request};
 use belay_proto::witness::service::Beat;
 use belay_proto::witness::{Key, SLOTS, WitnessId};
+use belay_proto::{Index, NodeId, Term};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
@@ -27,6 +32,8 @@ const FORMAT: u32 = 1;
 const HEARTBEAT: u32 = 1;
 const RECORD: usize = 512;
 const SIGNED: usize = RECORD - 32;
+const PROGRESS: [Progress; 5] =
+    [Progress::Outdated, Progress::Frozen, Progress::Stopping, Progress::StopFails, Progress::Released];
 
 /// What the first block says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,10 +45,10 @@ pub(crate) enum Header {
 }
 
 /// What the block of a heartbeat contains.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Slot {
     Empty,
-    Beat(NodeId, Beat),
+    Beat(NodeId, Beat, Message),
     Invalid,
 }
 
@@ -91,29 +98,77 @@ fn signature(key: &Key, id: WitnessId, slot: u16, signed: &[u8]) -> Option<Hmac<
     )
 }
 
-pub(crate) fn heartbeat(key: &Key, id: WitnessId, slot: u16, node: NodeId, beat: Beat) -> Vec<u8> {
-    let (boot, counter) = (beat.boot.to_le_bytes(), beat.counter.to_le_bytes());
-    let mut record = record(&[&HEARTBEAT.to_le_bytes(), &node.0.to_le_bytes(), &boot, &counter]);
-    record.truncate(SIGNED);
+fn sign(key: &Key, id: WitnessId, slot: u16, mut record: Vec<u8>) -> Vec<u8> {
+    record.resize(SIGNED, 0);
     let signature = signature(key, id, slot, &record).map(|mac| mac.finalize().into_bytes());
     record.extend(signature.into_iter().flatten());
     record
 }
 
+/// The fields of a record, which are taken in order.
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Fields<'a> {
+    /// `None` unless the record's signature is valid.
+    fn verified(key: &Key, id: WitnessId, slot: u16, record: &'a [u8; RECORD]) -> Option<Self> {
+        let (signed, claimed) = record.split_at(SIGNED);
+        signature(key, id, slot, signed)?.verify_slice(claimed).ok()?;
+        Some(Self(signed))
+    }
+
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (field, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*field)
+    }
+
+    fn u32(&mut self) -> Option<u32> {
+        self.take().map(u32::from_le_bytes)
+    }
+
+    fn u64(&mut self) -> Option<u64> {
+        self.take().map(u64::from_le_bytes)
+    }
+}
+
+pub(crate) fn heartbeat(key: &Key, id: WitnessId, slot: u16, node: NodeId, beat: Beat, message: &Message) -> Vec<u8> {
+    let mut record = [HEARTBEAT, node.0].map(u32::to_le_bytes).concat();
+    record.extend([beat.boot, beat.counter].map(u64::to_le_bytes).concat());
+    let code = |answer: Answer| (1..).zip(PROGRESS).find(|(_, it)| *it == answer.progress).map(|(code, _)| code);
+    record.extend(u32::to_le_bytes(message.answer.and_then(code).unwrap_or(0)));
+    record.extend(message.answer.map_or(0, |answer| answer.index.0).to_le_bytes());
+    let requests = message.requests.iter().take(REQUESTS_MAX);
+    record.extend(u32::try_from(requests.len()).unwrap_or(0).to_le_bytes());
+    for (host, it) in requests {
+        record.extend(host.0.to_le_bytes());
+        record.extend([it.boot, it.term.0, it.index.0, it.services].map(u64::to_le_bytes).concat());
+    }
+    sign(key, id, slot, record)
+}
+
 /// Reads a slot's heartbeat from bytes that were read from the beginning of the witness.
 pub(crate) fn read_heartbeat(key: &Key, id: WitnessId, slot: u16, bytes: &[u8]) -> Slot {
-    let Some(record) = record_of(bytes, slot) else { return Slot::Invalid };
-    if *record == [0; RECORD] {
-        return Slot::Empty;
+    match record_of(bytes, slot) {
+        Some(record) if *record == [0; RECORD] => Slot::Empty,
+        Some(record) => Fields::verified(key, id, slot, record).and_then(parse_heartbeat).unwrap_or(Slot::Invalid),
+        None => Slot::Invalid,
     }
-    let (signed, claimed) = record.split_at(SIGNED);
-    let fields = || {
-        signature(key, id, slot, signed)?.verify_slice(claimed).ok()?;
-        let (kind, node) = (u32::from_le_bytes(field(signed, 0)?), u32::from_le_bytes(field(signed, 4)?));
-        let (boot, counter) = (u64::from_le_bytes(field(signed, 8)?), u64::from_le_bytes(field(signed, 16)?));
-        (kind == HEARTBEAT).then_some(Slot::Beat(NodeId(node), Beat { boot, counter }))
-    };
-    fields().unwrap_or(Slot::Invalid)
+}
+
+fn parse_heartbeat(mut fields: Fields<'_>) -> Option<Slot> {
+    if fields.u32()? != HEARTBEAT {
+        return None;
+    }
+    let (node, beat) = (NodeId(fields.u32()?), Beat { boot: fields.u64()?, counter: fields.u64()? });
+    let (code, index) = (fields.u32()?, Index(fields.u64()?));
+    // An answer of a later release is ignored. The heartbeat is still a sign of life.
+    let answer = (1..).zip(PROGRESS).find(|(known, _)| *known == code).map(|(_, progress)| Answer { index, progress });
+    let mut message = Message { answer, ..Message::default() };
+    for _ in 0..fields.u32()? {
+        let (host, boot, term) = (NodeId(fields.u32()?), fields.u64()?, Term(fields.u64()?));
+        message.requests.insert(host, Request { boot, term, index: Index(fields.u64()?), services: fields.u64()? });
+    }
+    Some(Slot::Beat(node, beat, message))
 }
 
 #[cfg(test)]
@@ -138,16 +193,41 @@ mod tests {
         assert_eq!((BYTES, offset(0), offset(255)), (5_246_976, 4096, 1_048_576));
         assert_eq!(header(ID), [&b"BELAYWIT\x01\0\0\x000123456789abcdef"[..], &[0; 484]].concat());
         assert_eq!(read_header(&header(ID)), Header::Witness(ID));
-        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT);
+        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &Message::default());
         let content = "01000000030000008877665544332211005c260500000000";
         let signature = "11af716dc7d4aa550d1cfc864b068231a21ff2fbee9a61d639bab6180e993800";
         assert_eq!(hex(&record), format!("{content}{}{signature}", "00".repeat(456)));
-        assert_eq!(read_heartbeat(&KEY, ID, 2, &witness_with(2, &record)), Slot::Beat(NodeId(3), BEAT));
+        assert_eq!(
+            read_heartbeat(&KEY, ID, 2, &witness_with(2, &record)),
+            Slot::Beat(NodeId(3), BEAT, Message::default())
+        );
+    }
+
+    #[test]
+    fn the_message_of_format_1_stays_as_it_is() {
+        let request = Request { boot: 5, term: Term(6), index: Index(7), services: 8 };
+        let answer = Some(Answer { index: Index(9), progress: Progress::Released });
+        let mut message = Message { requests: [(NodeId(4), request)].into(), answer };
+        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message);
+        let expected = "05000000 0900000000000000 01000000 \
+                        04000000 0500000000000000 0600000000000000 0700000000000000 0800000000000000";
+        assert_eq!(hex(&record[24..76]), expected.replace(' ', ""));
+
+        message.requests = (1..).map(|host| (NodeId(host), request)).take(REQUESTS_MAX).collect();
+        let full = witness_with(2, &heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message));
+        assert_eq!(read_heartbeat(&KEY, ID, 2, &full), Slot::Beat(NodeId(3), BEAT, message));
+    }
+
+    #[test]
+    fn a_signed_record_with_more_requests_than_fit_is_invalid() {
+        let mut record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &Message::default());
+        record[36..40].fill(0xff);
+        assert_eq!(read_heartbeat(&KEY, ID, 2, &witness_with(2, &sign(&KEY, ID, 2, record))), Slot::Invalid);
     }
 
     #[test]
     fn a_record_is_valid_only_whole_in_its_own_place_and_with_its_own_key() {
-        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT);
+        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &Message::default());
         assert_eq!(read_heartbeat(&KEY, ID, 1, &witness_with(1, &record)), Slot::Invalid);
         assert_eq!(read_heartbeat(&KEY, WitnessId([1; 16]), 2, &witness_with(2, &record)), Slot::Invalid);
         assert_eq!(read_heartbeat(&Key([8; 32]), ID, 2, &witness_with(2, &record)), Slot::Invalid);

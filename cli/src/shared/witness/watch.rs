@@ -129,7 +129,11 @@ mod tests {
             Witness { id: create::in_directory(&path).unwrap(), path: path.display().to_string(), mount: None };
         let (ours, theirs, file) = (Key([1; 32]), Key([2; 32]), WitnessFile::open(&witness, true).unwrap());
         let write = |key, slot, counter| {
-            file.write(slot, &layout::heartbeat(key, witness.id, slot, NodeId(1), Beat { boot: 1, counter })).unwrap();
+            file.write(
+                slot,
+                &layout::heartbeat(key, witness.id, slot, NodeId(1), Beat { boot: 1, counter }, &Default::default()),
+            )
+            .unwrap();
         };
         write(&ours, 0, 1);
         let expected = Changes { signed: [1].into(), other: [2].into() };

@@ -22,7 +22,7 @@ pub(super) use migrate::target_uri;
 use super::{CallId, Reply};
 use crate::Moment;
 use belay_config::model::Service;
-use belay_engine::work::{ServiceList, Work, WorkKind};
+use belay_engine::work::{Assignments, Work, WorkKind};
 use belay_proto::agent::{Fault, FaultKind};
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::entry::WorkOutcome;
@@ -48,6 +48,8 @@ pub enum Kind {
     Start,
     /// Stop the domain, if it runs.
     Stop,
+    /// The same, for a hand-over (see [`Assignments::hands_over`]).
+    HandOver,
     /// Migrate the domain to another host.
     Migrate,
     /// Probe whether the domain is running.
@@ -95,10 +97,11 @@ pub(in crate::vm) struct Target {
 
 impl Task {
     /// The task for a piece of work; none if the work is not about a VM.
-    pub(super) fn of(work: &Work, services: &ServiceList) -> Option<Self> {
+    pub(super) fn of(work: &Work, assignments: &Assignments) -> Option<Self> {
         let (mut to, mut encrypted) = (Target::default(), false);
         let (kind, vm) = match &work.what {
             WorkKind::Start(vm) => (Kind::Start, vm),
+            WorkKind::Stop(vm) if assignments.hands_over => (Kind::HandOver, vm),
             WorkKind::Stop(vm) => (Kind::Stop, vm),
             WorkKind::Migrate { service: vm, to_name, to_address, encrypted: both_can, .. } => {
                 (to, encrypted) = (Target { name: to_name.clone(), address: to_address.clone() }, *both_can);
@@ -112,7 +115,7 @@ impl Task {
             | WorkKind::Unfence(_) => return None,
         };
         let id = WorkId { service: vm.name.clone(), epoch: vm.epoch, kind };
-        let here = services.get(&vm.name).filter(|known| known.mine).map(|known| known.state);
+        let here = assignments.services.get(&vm.name).filter(|known| known.mine).map(|known| known.state);
         let (migrates, is_started_here) = (here == Some(ServiceState::Migrating), here == Some(ServiceState::Started));
         let (service, definition, local_state) = (vm.service.clone(), vm.definition.clone(), vm.local_state.clone());
         Some(Self { id, service, definition, local_state, to, encrypted, migrates, is_started_here })
@@ -204,7 +207,7 @@ impl Job {
     pub(super) fn new(task: Task, uri: String) -> Self {
         let kind = match task.id.kind {
             Kind::Start => JobKind::Start(Start::default()),
-            Kind::Stop => JobKind::Stop(Stop::new(Goal::ShutDown)),
+            Kind::Stop | Kind::HandOver => JobKind::Stop(Stop::new(Goal::ShutDown)),
             Kind::Migrate => JobKind::Migrate(Migrate::WaitsForSlot),
             Kind::Probe => JobKind::Probe(Probe::WaitsForSlot),
             Kind::StopStray => JobKind::Stop(Stop::new(Goal::DestroyStray)),

@@ -54,6 +54,8 @@ pub(super) struct Hypervisor {
     pub(super) domains: BTreeMap<String, DomainRecord>,
     /// The domains whose guests may be paused, so that the timers need not scan all domains.
     pub(super) paused: BTreeSet<String>,
+    /// The targets of incoming migrations in the last complete list, which are not among `domains`.
+    pub(super) incoming: Vec<String>,
     /// Set until the first complete list, and from any failure until the next complete list.
     pub(super) outage: Option<Outage>,
     /// The logical clock when the last complete list was requested.

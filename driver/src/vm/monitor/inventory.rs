@@ -43,7 +43,8 @@ impl DomainMonitor {
             // another hypervisor is a different domain.
             let counts =
                 |name: &&String| service_of(&self.assignments, kind, name).is_none_or(|a| self.uri_of(a) == uri);
-            running.extend(names.filter(counts).cloned());
+            let incoming = if self.assignments.hands_over { hypervisor.incoming.as_slice() } else { &[] };
+            running.extend(names.chain(incoming).filter(counts).cloned());
         }
         // The inventory also reports stray copies, so remember them in order to report their exit later.
         for assigned in managed(&self.assignments, kind) {

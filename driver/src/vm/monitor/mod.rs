@@ -319,6 +319,8 @@ impl DomainMonitor {
             Ok(listing) if listing.complete => {
                 let list = present(&listing).map(|domain| (domain.name.as_str(), domain)).collect();
                 let outage = hypervisor.apply_list(issued, &list, now);
+                let incoming = listing.domains.iter().filter(|domain| domain.state == DomainState::Incoming);
+                hypervisor.incoming = incoming.map(|domain| domain.name.clone()).collect();
                 if outage.is_some() && self.assignments.inventory_wanted.is_some() {
                     self.inventory_due.get_or_insert(issued);
                 }

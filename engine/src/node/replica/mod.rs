@@ -316,6 +316,11 @@ impl Replica {
         matches!(self.stage, Stage::Incompatible { .. })
     }
 
+    /// Whether this host has lost its state, and has not been in a term since.
+    pub(super) fn has_lost_state(&self) -> bool {
+        self.voter.has_lost_state()
+    }
+
     pub(super) fn has_newer_store(&self) -> bool {
         self.unreadable.store().is_some()
     }

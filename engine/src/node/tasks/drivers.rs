@@ -84,6 +84,18 @@ impl Drivers {
         step.push(Action::StopAlone(assigned));
     }
 
+    /// Replaces the work list with the stops of a hand-over. A new value of `inventory` asks for new inventories.
+    ///
+    /// The rest of the assignments is brought up to date first, because a daemon that has never had quorum has none.
+    pub(super) fn hand_over(&mut self, replica: &Replica, step: &mut Step, stops: Vec<Work>, inventory: u64) {
+        let assigned = self.assigned.get_or_insert_default();
+        replica.state().assign(replica.me(), replica.committed(), assigned);
+        assigned.replace_work(&stops.into());
+        // In a term, this is the term's number, so count from the other end.
+        (assigned.hands_over, assigned.inventory_wanted) = (true, Some(u64::MAX - inventory));
+        step.push(Action::StopAlone(assigned.clone()));
+    }
+
     /// The daemon suspends the drivers at every report of lost quorum, even a late one about an earlier ring. So after
     /// any quorum report, they must be told again that they may act.
     pub(crate) fn note_possibly_suspended(&mut self) {

@@ -9,6 +9,7 @@ mod definitions;
 mod drivers;
 mod false_quorum;
 mod file;
+mod hand_over;
 mod health;
 pub(super) mod heartbeat;
 mod hypervisor;
@@ -46,6 +47,7 @@ pub(super) struct NodeTasks {
     pub(super) health: health::Health,
     pub(super) hypervisor: hypervisor::Hypervisor,
     pub(super) leaving: leaving::Leaving,
+    pub(super) hand_over: hand_over::HandOver,
     pub(super) ring_stop: ring_stop::RingStop,
     pub(super) heartbeat: heartbeat::Heartbeat,
     pub(super) ticks: ticks::Ticks,
@@ -69,6 +71,7 @@ impl NodeTasks {
             health: Default::default(),
             hypervisor: Default::default(),
             leaving: Default::default(),
+            hand_over: Default::default(),
             ring_stop: Default::default(),
             heartbeat: heartbeat::Heartbeat::new(now),
             ticks: ticks::Ticks::new(now),

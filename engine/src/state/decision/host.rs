@@ -35,6 +35,10 @@ pub(crate) enum HostOrder {
     Fence { by: NodeId, head_start: Option<Span> },
     /// It has neither a fence method nor a watchdog.
     CannotFence,
+    /// Ask it to hand its services over, or withdraw that request.
+    HandOver { is_wanted: bool },
+    /// Treat it as lost again, because its hand-over does not cover what is now waiting for it.
+    DoubtHandOver,
     /// Withdraw the attempt: its member has left, and another member is using the same device.
     WaitForDevice,
     /// Accept its devices' earlier "off", now that it has left the ring.
@@ -147,6 +151,8 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             }
         }
         HostOrder::CannotFence => fencing.lacks_methods(context, node, cause),
+        HostOrder::HandOver { is_wanted } => state.ask_for_hand_over(node, is_wanted, cause),
+        HostOrder::DoubtHandOver => state.doubt_hand_over(node),
         HostOrder::WaitForDevice => fencing.drop_attempt(node),
         HostOrder::BelieveOff => state.believe_off(node),
         HostOrder::EndFenceRequest(end) => state.end_fence_request(node, end, cause),

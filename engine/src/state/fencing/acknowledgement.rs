@@ -58,6 +58,7 @@ impl State {
     /// An administrator confirms that a host is off, or that it cannot reach the storage.
     pub(in crate::state) fn acknowledge(&mut self, id: &RequestId, by: &str, node: NodeId, storage_cut_off: bool) {
         let name = self.context.node_name(node);
+        self.doubt_hand_over(node);
         let Some(node_state) = self.membership.node_state(node) else {
             return self.answer(id, Code::NoNode, format!("there is no member {name}"));
         };

@@ -31,7 +31,7 @@ pub(crate) struct Awaited {
 
 impl Fencing {
     /// Whether a lock manager is waiting for this host to be proven down.
-    pub(in crate::state) fn is_awaited_by_lock_manager(&self, node: NodeId) -> bool {
+    pub(crate) fn is_awaited_by_lock_manager(&self, node: NodeId) -> bool {
         self.awaited.values().any(|awaited| awaited.node == node)
     }
 

@@ -12,7 +12,7 @@ use belay_proto::entry::{FenceOutcome, View};
 
 impl ServiceRecord {
     /// Whether proving this host down would change anything for the service.
-    pub(super) fn is_released_with(&self, node: NodeId) -> bool {
+    pub(crate) fn is_released_with(&self, node: NodeId) -> bool {
         self.may_have_copy_on(node)
             || self.unanswered.contains(&node)
             || self.resource_group.doubts(node)
@@ -21,7 +21,7 @@ impl ServiceRecord {
 
     /// Whether the service may be running on this host, as its owner's copy, an extra copy or the remains of a failed
     /// stop.
-    pub(in crate::state) fn may_have_copy_on(&self, node: NodeId) -> bool {
+    pub(crate) fn may_have_copy_on(&self, node: NodeId) -> bool {
         self.phase.may_run_on(node) || self.extra_copies.contains_key(&node) || self.suspects.contains(&node)
     }
 }

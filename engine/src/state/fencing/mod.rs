@@ -13,6 +13,8 @@
 //! 4. The proof releases the victim's services for placement. Powering the host on again is separate work
 //!    (`switch_on.rs`), which no service waits for.
 //!
+//! If the attempts fail and the victim still reaches the storage, it is asked to stop its services (`hand_over.rs`).
+//!
 //! Reports can arrive arbitrarily late, so attempts are numbered per host and a number is never reused. Suppose that
 //! attempts 1 and 2 belong to an earlier loss, after which the host rejoined and started VMs. When it is lost again,
 //! `first_attempt` is 3, so a delayed "off" from attempt 2 proves nothing. A success from attempt 3 is valid even after
@@ -28,6 +30,7 @@ pub(crate) mod checks;
 pub(crate) mod false_off;
 mod false_proofs;
 pub(crate) mod faults;
+pub mod hand_over;
 mod lost_fencer;
 mod lost_hosts;
 mod new_outlets;

@@ -21,7 +21,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
-use crate::state::membership::record::NodeState;
+use crate::state::membership::record::{NodeRecord, NodeState};
 use crate::state::services::IndexKey;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventName};
@@ -159,6 +159,7 @@ impl State {
         }
         let text = format!("{by} asked to fence {name}");
         let event = self.context.note(node_event(EventName::FencingRequested, node, text), None);
+        self.doubt_hand_over(node);
         self.exclude(node, event);
         // Wrong methods can be retested only if leaving the ring shows that the method worked. It does not if the host
         // is already absent, or if its watchdog would reset it anyway.
@@ -292,7 +293,8 @@ fn refuses_to_fence(overview: Overview<'_>, node: NodeId) -> Option<(Code, Strin
     if overview.context.disarmed.is_some() {
         return Some((Code::Failure, "the cluster is disarmed: end that first, with: belay arm".to_owned()));
     }
-    if matches!(node_state, NodeState::Down(_) | NodeState::Left { stopped: true }) {
+    let is_running = overview.membership.get(node).is_some_and(NodeRecord::has_handed_over);
+    if matches!(node_state, NodeState::Down(_) | NodeState::Left { stopped: true }) && !is_running {
         return Some((Code::Failure, format!("{name} is down already")));
     }
     let config = overview.context.cluster()?;

@@ -1,5 +1,6 @@
 //! The proof that releases services from a lost host, and every way to obtain one (invariant S2).
 
+use super::hand_over::HandOver;
 use super::silence::NoSignOfLife;
 use super::victim::Victim;
 use crate::mutant::{self, Mutant};
@@ -8,6 +9,7 @@ use belay_config::model::Cluster;
 use belay_proto::BootId;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::EventId;
+use belay_proto::witness::hand_over::Progress;
 use serde::{Deserialize, Serialize};
 
 /// Proof that a host runs no service. Belay may start the host's services on other hosts only with such a proof.
@@ -27,6 +29,7 @@ enum How {
     Removed,
     AcknowledgedCutOff,
     Blocklisted,
+    HandedOver,
 }
 
 /// Each constructor takes the evidence as arguments, so that a proof cannot be created without it.
@@ -87,6 +90,11 @@ impl FencedProof {
         unseen.then_some(Self { how: How::CleanStart, event })
     }
 
+    /// The host itself has confirmed that it runs no service. Signs of life do not contradict that.
+    pub(super) fn handed_over(request: &HandOver, event: EventId) -> Option<Self> {
+        (request.progress == Some(Progress::Released)).then_some(Self { how: How::HandedOver, event })
+    }
+
     /// A forged proof, with which a mutant tests the invariant checks. `None` unless that mutant is active.
     pub(in crate::state) fn forged(by: Mutant, event: EventId) -> Option<Self> {
         mutant::is(by).then_some(Self { how: How::Confirmed, event })
@@ -112,6 +120,12 @@ impl FencedProof {
         self.how == How::Blocklisted
     }
 
+    /// Whether the host has stopped its services itself, and is still running.
+    #[must_use]
+    pub fn is_hand_over(&self) -> bool {
+        self.how == How::HandedOver
+    }
+
     /// Whether fence devices confirmed it.
     pub(crate) fn is_by_device(&self) -> bool {
         self.how == How::Confirmed
@@ -132,6 +146,7 @@ impl FencedProof {
         match self.how {
             How::Confirmed => "was fenced",
             How::Blocklisted => "was put on Ceph's blocklist",
+            How::HandedOver => "has handed its services over",
             How::Reset => "was reset by its watchdog",
             How::Acknowledged => "an administrator confirmed is off",
             How::AcknowledgedCutOff => "an administrator confirmed is cut off from the storage",
@@ -147,6 +162,7 @@ impl FencedProof {
         match self.how {
             How::Confirmed => "fenced",
             How::Blocklisted => "fenced by Ceph's blocklist, and may still be running",
+            How::HandedOver => "cut off, and has handed its services over",
             How::Reset => "reset by its own watchdog",
             How::Acknowledged => "acknowledged as off by an administrator",
             How::AcknowledgedCutOff => "acknowledged as cut off from the storage by an administrator",
@@ -159,5 +175,5 @@ impl FencedProof {
 
 belay_proto::since! {
     struct FencedProof { FIRST: how, event; }
-    enum How { FIRST: Confirmed, Reset, Acknowledged, NewBoot, CleanStart, Removed; V0_4: AcknowledgedCutOff, Blocklisted; }
+    enum How { FIRST: Confirmed, Reset, Acknowledged, NewBoot, CleanStart, Removed; V0_4: AcknowledgedCutOff, Blocklisted, HandedOver; }
 }

@@ -1,6 +1,6 @@
 //! The single check for signs of life that a proof of fencing must pass (invariant S2).
 //!
-//! Except for a new boot id, every constructor of [`FencedProof`](super::proof::FencedProof) requires a
+//! Except for a new boot id and a hand-over, every constructor of [`FencedProof`](super::proof::FencedProof) requires a
 //! [`NoSignOfLife`], and only [`NoSignOfLife::of`] can create one. A new kind of proof therefore cannot skip the check,
 //! and a new sign of life applies to all kinds at once. Ping needs I/O, so it is not checked here: the daemon that runs
 //! the fence agent or receives the administrator's request does that before it proposes the entry.

@@ -45,6 +45,9 @@ pub struct Victim {
     /// A report that the host is off, which waits for its heartbeat on the storage to stop (see `veto`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<super::veto::HeldReport>,
+    /// The request to hand its services over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hand_over: Option<super::hand_over::HandOver>,
 }
 
 /// One attempt to fence a host.
@@ -92,6 +95,7 @@ impl Victim {
             answered: false,
             fencer_was_lost: false,
             held: None,
+            hand_over: None,
         }
     }
 
@@ -152,7 +156,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

@@ -11,6 +11,8 @@ use crate::state::membership::record::NodeState;
 use belay_proto::entry::{
     ClusterRequest, Entry, EntryPayload, FenceOutcome, Observation, Request, ServiceRequest, WorkOutcome,
 };
+use belay_proto::witness::Report;
+use belay_proto::witness::hand_over::Progress;
 use belay_proto::{FeatureGate, NodeId, ServiceName};
 use std::collections::BTreeMap;
 
@@ -118,7 +120,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// The hosts that this entry proves down, by a fencing outcome, an acknowledgement or a new view.
+/// The hosts that this entry proves down, by a fencing outcome, an acknowledgement, a hand-over or a new view.
 fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
     match &entry.what {
         EntryPayload::FenceOutcome {
@@ -139,6 +141,12 @@ fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
                 && state.context.has(FeatureGate::RingMembersAreNotOff)
                 && state.membership.is_in_ring(*node);
             (absent && !refuted).then_some(*node).into_iter().collect()
+        }
+        EntryPayload::Witness(Report::Answered { host, answer, .. }) => {
+            let request = state.fencing.victim(*host).and_then(|victim| victim.hand_over.as_ref());
+            let is_released =
+                answer.progress == Progress::Released && request.is_some_and(|it| it.asked == answer.index);
+            is_released.then_some(*host).into_iter().collect()
         }
         EntryPayload::View(view) => {
             let reborn = |node: NodeId, boot| {

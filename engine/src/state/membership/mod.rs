@@ -24,6 +24,7 @@ use super::guard::InvariantViolation;
 use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
+use crate::reason::EventText;
 
 use belay_proto::entry::{Departure, FenceOutcome, Member, View};
 use belay_proto::history::{EventId, EventName};
@@ -166,7 +167,7 @@ impl Membership {
         node: NodeId,
         node_state: NodeState,
         happened: EventName,
-        text: String,
+        text: impl Into<EventText>,
     ) {
         self.note_node_state(context, node, node_state, happened, text).leave_membership(context);
     }
@@ -178,7 +179,7 @@ impl Membership {
         node: NodeId,
         node_state: NodeState,
         happened: EventName,
-        text: String,
+        text: impl Into<EventText>,
     ) -> &mut NodeRecord {
         let id = context.note(node_event(happened, node, text), None);
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
@@ -216,10 +217,13 @@ impl Membership {
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.node_state = NodeState::Down(proof.clone());
         record.announced = None;
-        (record.ended, record.keeps_addresses, record.past_fencing.only_cut_off) = (true, false, false);
-        // A blocklisted host can still write to a cluster file system, so this proof must not satisfy a lock manager.
+        // A host that has handed over has closed its disks, so it may use the storage again without a reboot.
+        record.ended = !proof.is_hand_over();
+        (record.keeps_addresses, record.past_fencing.only_cut_off) = (false, false);
+        // Such a host can still write to a cluster file system, so this proof must not satisfy a lock manager.
+        let is_running = proof.is_blocklisted() || proof.is_hand_over();
         (record.ended_at, record.was_seen) =
-            if proof.is_blocklisted() { (record.ended_at, true) } else { (Some(context.time), false) };
+            if is_running { (record.ended_at, true) } else { (Some(context.time), false) };
         record.since = context.time;
         record.end_readiness();
         record.refused = None;
@@ -562,7 +566,8 @@ impl Membership {
         let may_have = |node: &NodeRecord| match node.node_state {
             NodeState::Online | NodeState::Leaving { .. } | NodeState::Lost { .. } => true,
             NodeState::Left { .. } => node.running.contains(name) || node.left_behind.contains(name),
-            NodeState::Unknown | NodeState::Down(_) => false,
+            NodeState::Down(_) => node.has_handed_over(),
+            NodeState::Unknown => false,
         };
         let hosts = self.iter().filter(|(id, node)| may_have(node) && !self.seems_not_to_run(*id, name));
         hosts.map(|(id, _)| id).collect()

@@ -57,8 +57,8 @@ pub struct NodeRecord {
     /// When the host was last proven down, or was seen to have rebooted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
-    /// The host may be running although it was proven down: it has since been in the ring without its daemon, or it was
-    /// only put on Ceph's blocklist.
+    /// The host may be running although it was proven down: it has since been in the ring without its daemon, was only
+    /// put on Ceph's blocklist, or has handed its services over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_seen: bool,
     /// The incarnation of its daemon that was last in a view.

@@ -29,6 +29,7 @@ pub(crate) enum Absence {
 fn absence(record: &NodeRecord) -> Option<Absence> {
     match &record.node_state {
         NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { stopped: false } => Some(Absence::Unproven),
+        NodeState::Down(proof) if proof.is_hand_over() => None,
         // After fabric fencing a host keeps running, and may reach a witness on other storage.
         NodeState::Down(proof) if !record.past_fencing.only_cut_off && !proof.is_blocklisted() => {
             Some(Absence::ProvenDown)

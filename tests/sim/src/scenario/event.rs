@@ -374,6 +374,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Witness(Some(WitnessFault::Hangs))
     } else if words.take("witness is garbled") {
         Event::Witness(Some(WitnessFault::Garbled))
+    } else if words.take("witness replays requests") {
+        Event::Witness(Some(WitnessFault::Replays))
     } else if words.take("witness works") {
         Event::Witness(None)
     } else if words.take("mend") {

@@ -107,6 +107,9 @@ impl Sim {
                 }
                 Action::DriversMayAct(quorate) => {
                     let now = self.now;
+                    if quorate {
+                        self.refuse_migrations_to(host, false);
+                    }
                     if let Some(daemon) = self.daemon_mut(host) {
                         daemon.may_act = quorate;
                         daemon.quorate_since = quorate.then_some(now);
@@ -143,6 +146,7 @@ impl Sim {
                 Action::Witness(order) => self.order_witness_service(host, order),
                 Action::RestartHypervisor => self.libvirt_is_restarted_by_belay(host),
                 Action::StopAlone(assignments) => self.assign(host, assignments),
+                Action::RefuseIncomingMigrations => self.refuse_migrations_to(host, true),
                 Action::LeaveRing => {
                     self.write(host, Write::Records(std::mem::take(&mut records)));
                     self.daemon_left(host);

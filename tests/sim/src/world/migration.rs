@@ -240,7 +240,7 @@ impl Sim {
             return;
         }
         let takes = |h: &&crate::sim::Host| h.powered && h.held_events.is_none() && !h.hypervisor.has(&name.to_owned());
-        let runs = self.pid_of(host, name).is_some() && !self.has_snapshots(host, name);
+        let runs = self.pid_of(host, name).is_some() && !self.has_snapshots(host, name) && !self.refuses_migrations(to);
         let idle =
             self.hosts.get(&host).is_some_and(|h| h.held_events.is_none() && !h.hypervisor.ongoing.contains_key(name));
         if runs && idle && self.hosts.get(&to).filter(takes).is_some() {

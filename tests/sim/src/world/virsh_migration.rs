@@ -68,7 +68,7 @@ impl Sim {
             return false;
         };
         // Only a VM can move while it runs, and libvirt refuses that for one with snapshots.
-        let cannot = name.starts_with("process:") || self.has_snapshots(host, name);
+        let cannot = name.starts_with("process:") || self.has_snapshots(host, name) || self.refuses_migrations(to);
         if cannot || host == to || self.hosts.get(&to).filter(takes).is_none() {
             return false;
         }

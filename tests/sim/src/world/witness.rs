@@ -10,6 +10,7 @@ use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
 use crate::world::storage_faults::StorageFault;
 use belay_engine::node::Event;
 use belay_proto::NodeId;
+use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Order, Pace, Scan, Setup};
 use belay_proto::witness::{Fault, Key};
 use std::collections::BTreeMap;
@@ -27,6 +28,8 @@ pub enum WitnessFault {
     Hangs,
     /// It has been overwritten.
     Garbled,
+    /// Heartbeats that advance contain old requests. No attacker without the key can do as much.
+    Replays,
 }
 
 #[derive(Clone, Debug)]
@@ -35,6 +38,7 @@ pub(crate) struct Record {
     key: Key,
     host: NodeId,
     beat: Beat,
+    message: Message,
 }
 
 #[derive(Debug)]
@@ -56,6 +60,10 @@ struct Service {
     /// The run of the daemon that is connected.
     daemon: Option<u64>,
     pace: Pace,
+    message: Message,
+    last_requests: Message,
+    /// libvirt's hook refuses migrations, because the host has begun to hand over and has not had quorum since.
+    refuses_migrations: bool,
     pause: u64,
     is_reading: bool,
 }
@@ -101,7 +109,8 @@ impl Sim {
         let run_id = daemon.run_id;
         let has_witness = daemon.node.state().config().is_some_and(|config| config.witness.configured.is_some());
         if has_witness && self.witness_service(host).daemon.replace(run_id) != Some(run_id) {
-            self.witness_service(host).pace = Pace::Never;
+            let service = self.witness_service(host);
+            (service.pace, service.message) = (Pace::Never, Message::default());
             self.node_event(host, Event::Witness(News::Connected(true)));
         }
     }
@@ -116,6 +125,10 @@ impl Sim {
                 }
             }
             Order::Read(pace) => service.pace = pace,
+            Order::Say(message) => {
+                service.last_requests.requests.extend(message.requests.clone());
+                return service.message = message;
+            }
             Order::MakeKey => {
                 let key = Key(std::array::from_fn(|_| self.witness.rng.draw().to_le_bytes()[0]));
                 return self.tell_daemon(host, News::Key(key));
@@ -124,6 +137,14 @@ impl Sim {
             Order::Create { .. } | Order::Delete(_) => return,
         }
         self.read_after(host, 0);
+    }
+
+    pub(crate) fn refuse_migrations_to(&mut self, host: NodeId, refuses: bool) {
+        self.witness_service(host).refuses_migrations = refuses;
+    }
+
+    pub(crate) fn refuses_migrations(&mut self, host: NodeId) -> bool {
+        self.witness_service(host).refuses_migrations
     }
 
     fn read_after(&mut self, host: NodeId, delay: u64) {
@@ -146,7 +167,7 @@ impl Sim {
             (Some(WitnessFault::Hangs), _) | (_, Some(StorageFault::Hangs)) => Some(Fault::Hangs),
             (Some(WitnessFault::Garbled), _) => Some(Fault::Damaged),
             (_, Some(StorageFault::Errors)) => Some(Fault::Fails("access fails: input/output error".to_owned())),
-            (None, None) => None,
+            (None | Some(WitnessFault::Replays), None) => None,
         }
     }
 
@@ -182,12 +203,19 @@ impl Sim {
 
     fn write_heartbeat(&mut self, host: NodeId) {
         let (counter, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
+        let boot = self.hosts.get(&host).map_or(0, |h| Beat::boot_of(&h.boot_id()));
+        let run_id = self.daemon(host).map(|daemon| daemon.run_id);
+        let replays = self.witness.fault == Some(WitnessFault::Replays);
         let service = self.witness_service(host);
+        let mut message = if service.daemon == run_id { service.message.clone() } else { Message::default() };
+        if replays {
+            message.requests.clone_from(&service.last_requests.requests);
+        }
         let setup = service.setup.as_ref().filter(|setup| setup.writes);
         let Some((setup, &slot)) = setup.and_then(|setup| Some((setup, setup.slots.get(&host)?))) else {
             return service.is_writing = false;
         };
-        let record = Record { slot, key: setup.key.clone(), host, beat: Beat { boot: service.boot.into(), counter } };
+        let record = Record { slot, key: setup.key.clone(), host, beat: Beat { boot, counter }, message };
         let mut pause = setup.token.0 / 4;
         if fault.is_none() {
             let takes = self.witness.latency();
@@ -204,6 +232,8 @@ impl Sim {
         let Some((setup, pace)) = service.setup.clone().map(|setup| (setup, service.pace)) else { return };
         let Some(witness) = setup.witnesses.first().map(|witness| witness.id) else { return };
         let SimWitness { rng, records, torn, .. } = &mut self.witness;
+        let says = records.values().filter(|it| it.message != Message::default());
+        let messages = says.map(|it| (it.host, it.message.clone())).collect();
         let beats = setup.slots.iter().filter_map(|(&writer, slot)| match records.get(slot) {
             None => Some((writer, None)),
             Some(it) => {
@@ -212,7 +242,7 @@ impl Sim {
         });
         let news = match fault {
             Some(fault) => News::ReadFailed(witness, fault),
-            None => News::Scan(Scan { witness, began_ms, ended_ms, beats: beats.collect() }),
+            None => News::Scan(Scan { witness, began_ms, ended_ms, beats: beats.collect(), messages }),
         };
         self.tell_daemon(host, news);
         if let Some(interval) = pace.interval(setup.token) {

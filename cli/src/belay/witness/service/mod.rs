@@ -13,6 +13,7 @@ use crate::shared::paths::state_dir;
 use crate::shared::random;
 use crate::shared::witness::saved_setup;
 use belay_proto::witness::Key;
+use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
 use belay_system::file::{Access, replace};
 use std::fs::{self, Permissions};
@@ -38,7 +39,8 @@ pub(super) fn run(control_socket: &Path) -> Result<u8, Failure> {
     let listener = listen(&socket).map_err(|error| Failure::of_file("listen on", &socket, &error))?;
     let boot = belay_system::boot_id().map_err(|error| Failure::cannot("read the boot id", &error))?;
     let marker = control_socket.with_file_name(WRITES);
-    let wanted = Mutex::new(Wanted { setup: saved_setup().map(Arc::new), writes: marker.exists(), pace: Pace::Never });
+    let wanted =
+        Mutex::new(Wanted { setup: saved_setup().map(Arc::new), writes: marker.exists(), ..Wanted::default() });
     let (news, outbox) = mpsc::sync_channel(NEWS_QUEUE);
     let service = Service { boot, marker, wanted, changed: Condvar::new(), news, daemon: Mutex::new(None) };
     serve(&listener, &Arc::new(service), outbox).map_err(|error| Failure::cannot("serve belayd", &error))
@@ -80,13 +82,15 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
                     });
                 }
                 Order::Read(pace) => service.change(|wanted| wanted.pace = pace),
+                Order::Say(message) => service.change(|wanted| wanted.message = message),
                 Order::MakeKey => service.tell(News::Key(Key(random::bytes()?))),
                 Order::Create { .. } | Order::Delete(_) => drop(upkeep.try_send(order)),
             }
         }
         let _ = stream.shutdown(std::net::Shutdown::Both);
         *lock(&service.daemon) = None;
-        service.change(|wanted| wanted.pace = Pace::Never);
+        // Without its daemon this host could not start the services that it has asked another host to stop.
+        service.change(|wanted| (wanted.pace, wanted.message) = (Pace::Never, Message::default()));
     }
 }
 

@@ -1,5 +1,6 @@
 //! What the threads of the service share.
 
+use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{News, Pace, Setup};
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
@@ -16,6 +17,8 @@ pub(super) struct Wanted {
     /// This boot has had quorum or a permit, and the host is not drained.
     pub(super) writes: bool,
     pub(super) pace: Pace,
+    /// What the heartbeats say. A change is written at once.
+    pub(super) message: Message,
 }
 
 /// What all threads share.

@@ -5,10 +5,12 @@ use crate::shared::witness::file::{WitnessFile, fault_of, is_device};
 use crate::shared::witness::layout::{self, Slot};
 use crate::shared::witness::storage::{Unsuitable, shared_mount};
 use belay_proto::Span;
+use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Scan, Setup};
 use belay_proto::witness::{Fault, SLOTS, Witness};
 use belay_system::boot_time_ms;
 use belay_system::mounts::Mounts;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -129,21 +131,26 @@ impl Worker {
         let slot = setup.slots.get(&setup.me).filter(|slot| **slot < SLOTS);
         let slot = *slot.ok_or_else(|| io::Error::other("the witness has no slot for this host"))?;
         // The time since the boot keeps growing when this service is restarted.
-        let beat = Beat { boot: belay_proto::hash::of(service.boot.as_bytes()), counter: boot_time_ms() };
-        file.write(slot, &layout::heartbeat(&setup.key, self.witness.id, slot, setup.me, beat))
+        let beat = Beat { boot: Beat::boot_of(&service.boot), counter: boot_time_ms() };
+        let message = lock(&service.wanted).message.clone();
+        file.write(slot, &layout::heartbeat(&setup.key, self.witness.id, slot, setup.me, beat, &message))
     }
 
     fn read(&self, file: &WitnessFile, setup: &Setup) -> io::Result<Scan> {
         let (id, began_ms) = (self.witness.id, boot_time_ms());
         let bytes = file.read(setup.slots.values().max().map_or(0, |last| last.saturating_add(1).min(SLOTS)))?;
         let ended_ms = boot_time_ms();
-        let beats = setup.slots.iter().filter_map(|(&host, &slot)| {
+        let mut scan = Scan { witness: id, began_ms, ended_ms, beats: BTreeMap::new(), messages: BTreeMap::new() };
+        for (&host, &slot) in &setup.slots {
             match layout::read_heartbeat(&setup.key, id, slot, &bytes) {
-                Slot::Beat(writer, beat) if writer == host => Some((host, Some(beat))),
-                Slot::Empty => Some((host, None)),
-                Slot::Beat(..) | Slot::Invalid => None,
+                Slot::Beat(writer, beat, message) if writer == host => {
+                    scan.beats.insert(host, Some(beat));
+                    scan.messages.extend((message != Message::default()).then_some((host, message)));
+                }
+                Slot::Empty => drop(scan.beats.insert(host, None)),
+                Slot::Beat(..) | Slot::Invalid => {}
             }
-        });
-        Ok(Scan { witness: id, began_ms, ended_ms, beats: beats.collect() })
+        }
+        Ok(scan)
     }
 }

@@ -4,17 +4,20 @@
 //! and sends the difference, so a report that is lost with a term is repeated.
 //!
 //! * `tracks.rs` remembers the reads, and judges the heartbeat of an absent host.
+//! * `messages.rs` exchanges the requests and answers of hand-overs.
 //! * `access.rs` finds out how well each witness works.
 //! * `upkeep.rs` creates and retires witnesses, and offers keys.
 
 mod access;
+mod messages;
 mod tracks;
 mod upkeep;
 
-use crate::node::{Action, HEARTBEAT_MS, Replica, Step};
+use crate::node::{Action, HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::fencing::checks::silent_within;
 use crate::state::witness::Absence;
 use belay_proto::entry::EntryPayload;
+use belay_proto::witness::hand_over::{Answer, Request};
 use belay_proto::witness::service::{News, Order, Pace, Setup};
 use belay_proto::witness::{Pulse, Reading, Report};
 use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
@@ -30,6 +33,7 @@ pub(crate) struct WitnessTask {
     tracks: Tracks,
     access: access::AccessMonitor,
     upkeep: upkeep::Upkeep,
+    messages: messages::Messages,
     /// The absent hosts, each with the moment at which this node learned of its absence.
     absent: BTreeMap<NodeId, (Absence, u64)>,
     term_opened_ms: u64,
@@ -44,6 +48,7 @@ impl WitnessTask {
         match news {
             News::Connected(is_connected) => {
                 (self.is_connected, self.setup, self.pace) = (is_connected, None, Pace::Never);
+                self.messages.reconnect();
             }
             News::Scan(scan) => {
                 self.access.note_read(scan.witness, step.now);
@@ -56,8 +61,13 @@ impl WitnessTask {
         }
     }
 
-    /// Runs after every event.
-    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step) {
+    /// The request for a hand-over that a member is making to this host at present.
+    pub(crate) fn request_to_this_host(&self, replica: &Replica, now: Now) -> Option<Request> {
+        if replica.term_is_open() { None } else { messages::request_to_this_host(replica, &self.tracks, now) }
+    }
+
+    /// Runs after every event. `answer` is what this host has to say about its own hand-over.
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, answer: Option<Answer>) {
         self.overdue_ms = None;
         if !replica.state().protocol().has(FeatureGate::WitnessesVeto) {
             return;
@@ -65,11 +75,13 @@ impl WitnessTask {
         if is_member(replica) && replica.state().overview().context.has_witness() {
             self.note_absences(replica, step);
             self.report_readings(replica, step);
+            self.messages.report_answers(replica, step, &self.tracks);
         } else if replica.term_is_open() {
             self.absent.clear();
         }
         if self.is_connected {
             self.direct_service(replica, step);
+            self.messages.say(replica, step, answer);
         }
     }
 

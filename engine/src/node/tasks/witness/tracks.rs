@@ -10,6 +10,7 @@
 //! long.
 
 use belay_proto::NodeId;
+use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, Scan};
 use belay_proto::witness::{Pulse, WitnessId};
 use std::collections::{BTreeMap, VecDeque};
@@ -30,6 +31,16 @@ struct Track {
     unchanged_since_ms: u64,
     /// For the last two changes, the newest first: a moment after which the record was written.
     wrote_after_ms: [Option<u64>; 2],
+    /// What the heartbeat said when it last advanced. A record that is written again later does not change this.
+    message: Option<Message>,
+}
+
+/// What a host has said in its newest heartbeat on one witness.
+pub(super) struct Said<'a> {
+    pub(super) host: NodeId,
+    pub(super) boot: u64,
+    pub(super) wrote_after_ms: u64,
+    pub(super) message: &'a Message,
 }
 
 #[derive(Debug, Default)]
@@ -72,10 +83,11 @@ enum Finding {
 }
 
 impl Track {
-    fn note(&mut self, scan: &Scan, beat: Option<Beat>) {
+    fn note(&mut self, scan: &Scan, host: NodeId, beat: Option<Beat>) {
         if beat.is_some_and(|beat| self.remember(beat)) {
             self.wrote_after_ms = [Some(self.read_ms.0), self.wrote_after_ms[0]];
             self.unchanged_since_ms = scan.ended_ms;
+            self.message = scan.messages.get(&host).cloned();
         }
         self.read_ms = (scan.began_ms, scan.ended_ms);
     }
@@ -122,13 +134,21 @@ impl Tracks {
                 read_ms: (scan.began_ms, scan.ended_ms),
                 unchanged_since_ms: scan.ended_ms,
                 wrote_after_ms: [None; 2],
+                message: None,
             };
-            self.0.entry((scan.witness, host)).or_insert_with(first).note(scan, beat);
+            self.0.entry((scan.witness, host)).or_insert_with(first).note(scan, host, beat);
         }
     }
 
     pub(super) fn retain(&mut self, is_used: impl Fn(WitnessId, NodeId) -> bool) {
         self.0.retain(|(witness, host), _| is_used(*witness, *host));
+    }
+
+    pub(super) fn messages(&self) -> impl Iterator<Item = Said<'_>> {
+        self.0.iter().filter_map(|(&(_, host), track)| {
+            let (message, boot) = (track.message.as_ref()?, track.highest.front()?.boot);
+            Some(Said { host, boot, wrote_after_ms: track.wrote_after_ms[0]?, message })
+        })
     }
 
     /// When this host last saw a heartbeat advance on a witness.
@@ -177,7 +197,13 @@ mod tests {
     fn read(tracks: &mut Tracks, witness: WitnessId, moments: impl Iterator<Item = u64>, stops: u64) {
         for at in moments {
             let beat = Beat { boot: 1, counter: at.min(stops) / 250 };
-            tracks.note(&Scan { witness, began_ms: at, ended_ms: at + 2, beats: [(HOST, Some(beat))].into() });
+            tracks.note(&Scan {
+                witness,
+                began_ms: at,
+                ended_ms: at + 2,
+                beats: [(HOST, Some(beat))].into(),
+                messages: [].into(),
+            });
         }
     }
 
@@ -254,7 +280,7 @@ mod tests {
         let mut tracks = until_the_loss(0, 10_000);
         for (at, counter) in (LOSS..14_000).step_by(100).zip(1..) {
             let beats = [(HOST, Some(Beat { boot: 1, counter }))].into();
-            tracks.note(&Scan { witness: ONE, began_ms: at, ended_ms: at, beats });
+            tracks.note(&Scan { witness: ONE, began_ms: at, ended_ms: at, beats, messages: [].into() });
         }
         assert_eq!(pulse(&tracks, 14_000), Some(Pulse::Silent));
     }
