@@ -3,15 +3,25 @@
 use super::EntryGenerator;
 use belay_engine::state::State;
 use belay_proto::entry::EntryPayload;
+use belay_proto::witness::hand_over::{Answer, Progress};
+use belay_proto::witness::service::Beat;
 use belay_proto::witness::{Access, Fault, Key, Pulse, Reading, Report, Witness, WitnessId};
 use belay_proto::{Index, Timestamp};
 
 impl EntryGenerator<'_, '_> {
     pub(super) fn witness_report(&mut self, state: &State) -> EntryPayload {
         let id = WitnessId([[1, 2, 3][self.dice.below(3)]; 16]);
+        let asked = state.victims().map(|(host, it)| (host, it.hand_over.as_ref().map_or(Index(1), |it| it.asked)));
+        let asked = Vec::from_iter(asked);
         EntryPayload::Witness(match self.dice.below(8) {
             _ if state.witnesses().is_empty() => {
                 Report::Created(Witness { id, path: self.text(), mount: Some(self.text()) })
+            }
+            _ if !asked.is_empty() && self.dice.once_in(2) => {
+                let (host, index) = asked[self.dice.below(asked.len())];
+                let boot = state.node(host).and_then(|it| it.boot.as_ref()).map_or(0, |it| Beat::boot_of(it.as_str()));
+                let progress = [Progress::Frozen, Progress::Stopping, Progress::Released][self.dice.below(3)];
+                Report::Answered { host, boot, answer: Answer { index, progress } }
             }
             0..=2 => Report::Key(Key([7; 32])),
             3 => Report::Retired(id),

@@ -9,15 +9,20 @@ use crate::rng::Rng;
 use crate::scenario::rules::{Operation, Outcome, ScriptedOutcome};
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::witness::WitnessFault;
+use belay_engine::state::membership::record::NodeState;
 use belay_proto::RequestId;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::witness::Pulse;
 
 #[derive(Clone, Copy, Debug)]
 enum Lie {
+    /// Fencing fails, and nobody says anything false.
+    None,
     Agent,
     Watchdog,
-    Administrator { storage_cut_off: bool },
+    Administrator {
+        storage_cut_off: bool,
+    },
 }
 
 impl Sim {
@@ -36,7 +41,8 @@ impl Sim {
     }
 
     /// Cuts a host off from all but its storage, and has a fence agent, its watchdog or an administrator say that it
-    /// is off. Then the host really loses power, and the cluster must accept that.
+    /// is off. The host must hand over, or the alarm must say why not. Then it really loses power, and the cluster must
+    /// accept that.
     pub(crate) fn declare_a_running_host_off(&mut self, rng: &mut Rng) -> Option<()> {
         // The others must keep their quorum. With `two_node` the host would fence them, and fabric fencing is no lie.
         (self.shape.hosts > 2 && self.shape.votes.is_empty() && !self.shape.fabric_fencing).then_some(())?;
@@ -45,6 +51,7 @@ impl Sim {
         let host = rng.pick(&self.ids()).filter(|host| self.writes_heartbeats(*host))?;
         let other = self.ids().into_iter().find(|id| *id != host)?;
         let lie = rng.pick(&[
+            Lie::None,
             Lie::Agent,
             Lie::Watchdog,
             Lie::Administrator { storage_cut_off: false },
@@ -66,10 +73,17 @@ impl Sim {
             let request = ClusterRequest::AcknowledgeFence { node: host, storage_cut_off, ignore_ping: true };
             self.ask_with_new_id(other, &request.into());
         }
-        self.run_for(90_000).then_some(())?;
-        let members = self.view_of(other)?.0.member_statuses(other);
-        if members.iter().any(|it| it.id == host && it.heartbeat != Some(Pulse::Writes)) {
+        self.run_for(150_000).then_some(())?;
+        let state = self.view_of(other)?.0;
+        let has_handed_over = matches!(&state.node(host)?.node_state, NodeState::Down(proof) if proof.is_hand_over());
+        let members = state.member_statuses(other);
+        if !has_handed_over && members.iter().any(|it| it.id == host && it.heartbeat != Some(Pulse::Writes)) {
             self.report_violation("L4", format!("node{host} still writes, and node{other} does not say so"));
+            return None;
+        }
+        let is_stuck = |text: &str| text.contains("has not answered the request") || text.contains("It is stopping");
+        if state.alarms().iter().any(|alarm| is_stuck(&alarm.text)) {
+            self.report_violation("L1", format!("node{host} works and was asked to hand over, but has not finished"));
             return None;
         }
         self.power_off(host, "is switched off by an administrator");
