@@ -1,6 +1,6 @@
 //! A host is cut off from everything but its storage, and is declared off.
 
-use super::{PATIENCE, bring_back, guest_on, refuses, runs_elsewhere, settled, shows};
+use super::{EVENTS, PATIENCE, bring_back, guest_on, refuses, runs_elsewhere, settled, shows};
 use anyhow::{Result, ensure};
 use belay_lab::bmc::BmcFault;
 use belay_lab::cluster::Cluster;
@@ -8,7 +8,6 @@ use belay_lab::guest::SHARED;
 use belay_lab::{Host, until};
 use std::time::Duration;
 
-const EVENTS: &str = "belay events --last 5000";
 const STILL_WRITES: &str = "still writes its heartbeat";
 
 /// Really switches off a host that Belay could not fence, and confirms that.
@@ -40,16 +39,17 @@ pub(super) fn true_proofs(cluster: &Cluster) -> Result<()> {
     settled(cluster)
 }
 
-/// The BMC says that its host is off, and does nothing. `repair` runs before the host returns.
+/// The BMC says that its host is off, and does nothing, so the host has to hand over. `repair` runs before the host returns.
 pub(super) fn wrong_bmc(cluster: &Cluster, repair: impl FnOnce() -> Result<()>) -> Result<()> {
     let (first, host) = (cluster.host("h1")?, cluster.host("h3")?);
     let vm = cluster.watch.on("h3").into_iter().next().map_or_else(|| guest_on(cluster, host), |copy| Ok(copy.vm))?;
     cluster.lab.set_habit(host, Some(BmcFault::TooEarly(Duration::from_secs(3600))));
     host.cut_link()?;
-    shows(first, EVENTS, "h3 still writes to the storage, although method power says that it is off")?;
     shows(first, "belay status", "cut off, and still writes to the storage")?;
+    shows(first, EVENTS, "h3 still writes to the storage, although method power says that it is off")?;
     eprint!("{}", first.must("belay status")?);
-    pull_the_plug(cluster, &vm, host)?;
+    shows(first, EVENTS, "h3 has confirmed through the storage that its services have stopped")?;
+    runs_elsewhere(cluster, &vm, host)?;
     cluster.lab.set_habit(host, None);
     repair()?;
     bring_back(cluster, host)
@@ -61,11 +61,13 @@ pub(super) fn administrator(cluster: &Cluster) -> Result<()> {
     let vm = guest_on(cluster, host)?;
     host.silence_bmc(true)?;
     host.cut_link()?;
+    // Its daemon would hand the guest over.
+    host.must("systemctl stop belayd")?;
     shows(first, EVENTS, "could not fence h4")?;
     refuses(host, "belay vm permit web1 --yes-i-am-sure --ignore-running-hosts", "still write their heartbeats")?;
     refuses(first, "belay node remove h4 --yes", STILL_WRITES)?;
     refuses(first, "belay ack-fence h4 --yes-i-am-sure", STILL_WRITES)?;
-    host.must("systemctl stop belayd corosync && systemctl restart belay-witness")?;
+    host.must("systemctl stop corosync && systemctl restart belay-witness")?;
     for option in ["--ignore-ping", "--storage-cut-off"] {
         refuses(first, &format!("belay ack-fence h4 --yes-i-am-sure {option}"), STILL_WRITES)?;
     }

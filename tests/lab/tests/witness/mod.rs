@@ -2,6 +2,7 @@
 //! copy of a guest would really run and write.
 
 mod false_proofs;
+mod hand_over;
 mod storage;
 
 use anyhow::{Context, Result, ensure};
@@ -12,12 +13,15 @@ use libtest_mimic::Trial;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
+const EVENTS: &str = "belay events --last 5000";
 
 pub(crate) fn tests() -> Vec<Trial> {
     Suite::new("witness", boot)
         .after_each(|cluster, _| cluster.check_guests())
         .step("a witness appears beside the disks without any setting", storage::appears)
         .scene("a dead host is silent everywhere, and a host that is cut off is fenced", false_proofs::true_proofs)
+        .scene("a host that cannot be fenced hands over, and rejoins without a reboot", hand_over::asked)
+        .scene("no host hands over when all hosts lose each other", hand_over::unasked)
         .scene("a drained host can unmount the storage", storage::unmounted)
         .scene("a witness that is garbled, deleted or replaced by a link causes only an alarm", storage::damaged)
         .scene("witness init overwrites no data, and a LUN vetoes a wrong BMC", storage::lun)
