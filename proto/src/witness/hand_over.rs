@@ -3,17 +3,23 @@
 //! If a host is cut off and cannot be fenced, the members ask it through the storage to stop its services.
 //! `engine/src/state/fencing/hand_over.rs` describes the whole exchange.
 
-use crate::{Index, NodeId, Term};
+use crate::{BootId, Index, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// How many requests fit into one heartbeat.
 pub const REQUESTS_MAX: usize = 12;
 
+/// The hash by which these messages name a boot.
+#[must_use]
+pub fn boot_of(boot: &BootId) -> u64 {
+    crate::hash::of(boot.as_str().as_bytes())
+}
+
 /// A request to a host to stop all services of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The boot of the host, as in its heartbeats.
+    /// The boot of the host ([`boot_of`]).
     pub boot: u64,
     /// A committed term of which the host is not a member.
     pub term: Term,
@@ -42,6 +48,8 @@ pub enum Progress {
 /// A host's answer to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
+    /// The request's boot.
+    pub boot: u64,
     /// The request's index.
     pub index: Index,
     /// How far the host has come.
@@ -59,5 +67,5 @@ pub struct Message {
 
 crate::since! {
     enum Progress { V0_4: Outdated, Frozen, Stopping, StopFails, Released; }
-    struct Answer { V0_4: index, progress; }
+    struct Answer { V0_4: boot, index, progress; }
 }

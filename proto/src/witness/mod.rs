@@ -118,8 +118,6 @@ pub enum Report {
     Answered {
         /// The host.
         host: NodeId,
-        /// The boot that wrote the answer, as in its heartbeats.
-        boot: u64,
         /// The answer.
         answer: hand_over::Answer,
     },
@@ -149,6 +147,6 @@ crate::since! {
     enum Fault { V0_4: NoService, NotMounted, Missing, Damaged, Hangs, Fails(error); }
     struct Access { V0_4: fault, is_shared, misses; }
     enum Report {
-        V0_4: Created(witness), Retired(id), Key(key), Access(access), Read(readings), Answered { host, boot, answer };
+        V0_4: Created(witness), Retired(id), Key(key), Access(access), Read(readings), Answered { host, answer };
     }
 }

@@ -98,14 +98,6 @@ pub struct Beat {
     pub counter: u64,
 }
 
-impl Beat {
-    /// The hash by which heartbeats name a boot.
-    #[must_use]
-    pub fn boot_of(boot_id: &str) -> u64 {
-        crate::hash::of(boot_id.as_bytes())
-    }
-}
-
 /// One read of all heartbeats on a witness. The times are those of the monotonic clock that `belayd` uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Scan {

@@ -9,9 +9,9 @@
 //! | 1 to 256 | the heartbeat of each slot: its kind, 1 (4 bytes), the node id (4), the boot (8), the counter (8), a message |
 //! | 257 to 1280 | four blocks for each slot, reserved |
 //!
-//! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1) and
-//! its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the term (8),
-//! the index (8) and the hash of the services (8).
+//! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1), its
+//! boot (8) and its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the
+//! term (8), the index (8) and the hash of the services (8).
 //!
 //! The last 32 bytes of a heartbeat's record are an HMAC-SHA-256 of the format, the witness's id, the slot (2 bytes)
 //! and the record's other 480 bytes. So a record cannot be forged, or be copied to another slot or witness.
@@ -136,7 +136,7 @@ pub(crate) fn heartbeat(key: &Key, id: WitnessId, slot: u16, node: NodeId, beat:
     record.extend([beat.boot, beat.counter].map(u64::to_le_bytes).concat());
     let code = |answer: Answer| (1..).zip(PROGRESS).find(|(_, it)| *it == answer.progress).map(|(code, _)| code);
     record.extend(u32::to_le_bytes(message.answer.and_then(code).unwrap_or(0)));
-    record.extend(message.answer.map_or(0, |answer| answer.index.0).to_le_bytes());
+    record.extend(message.answer.map_or([0, 0], |it| [it.boot, it.index.0]).map(u64::to_le_bytes).concat());
     let requests = message.requests.iter().take(REQUESTS_MAX);
     record.extend(u32::try_from(requests.len()).unwrap_or(0).to_le_bytes());
     for (host, it) in requests {
@@ -160,9 +160,10 @@ fn parse_heartbeat(mut fields: Fields<'_>) -> Option<Slot> {
         return None;
     }
     let (node, beat) = (NodeId(fields.u32()?), Beat { boot: fields.u64()?, counter: fields.u64()? });
-    let (code, index) = (fields.u32()?, Index(fields.u64()?));
+    let (code, boot, index) = (fields.u32()?, fields.u64()?, Index(fields.u64()?));
     // An answer of a later release is ignored. The heartbeat is still a sign of life.
-    let answer = (1..).zip(PROGRESS).find(|(known, _)| *known == code).map(|(_, progress)| Answer { index, progress });
+    let answer =
+        (1..).zip(PROGRESS).find(|(known, _)| *known == code).map(|(_, progress)| Answer { boot, index, progress });
     let mut message = Message { answer, ..Message::default() };
     for _ in 0..fields.u32()? {
         let (host, boot, term) = (NodeId(fields.u32()?), fields.u64()?, Term(fields.u64()?));
@@ -206,12 +207,12 @@ mod tests {
     #[test]
     fn the_message_of_format_1_stays_as_it_is() {
         let request = Request { boot: 5, term: Term(6), index: Index(7), services: 8 };
-        let answer = Some(Answer { index: Index(9), progress: Progress::Released });
+        let answer = Some(Answer { boot: 10, index: Index(9), progress: Progress::Released });
         let mut message = Message { requests: [(NodeId(4), request)].into(), answer };
         let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message);
-        let expected = "05000000 0900000000000000 01000000 \
+        let expected = "05000000 0a00000000000000 0900000000000000 01000000 \
                         04000000 0500000000000000 0600000000000000 0700000000000000 0800000000000000";
-        assert_eq!(hex(&record[24..76]), expected.replace(' ', ""));
+        assert_eq!(hex(&record[24..84]), expected.replace(' ', ""));
 
         message.requests = (1..).map(|host| (NodeId(host), request)).take(REQUESTS_MAX).collect();
         let full = witness_with(2, &heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message));
@@ -221,7 +222,7 @@ mod tests {
     #[test]
     fn a_signed_record_with_more_requests_than_fit_is_invalid() {
         let mut record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &Message::default());
-        record[36..40].fill(0xff);
+        record[44..48].fill(0xff);
         assert_eq!(read_heartbeat(&KEY, ID, 2, &witness_with(2, &sign(&KEY, ID, 2, record))), Slot::Invalid);
     }
 

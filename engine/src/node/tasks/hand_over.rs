@@ -20,8 +20,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, HEARTBEAT_MS, Replica, Step};
 use belay_proto::entry::{EntryPayload, WorkOutcome};
 use belay_proto::history::Severity;
-use belay_proto::witness::hand_over::{Answer, Progress, Request};
-use belay_proto::witness::service::Beat;
+use belay_proto::witness::hand_over::{Answer, Progress, Request, boot_of};
 use belay_proto::{ServiceName, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +62,7 @@ impl HandOver {
     /// What this host should answer in its heartbeat.
     pub(crate) fn answer(&self) -> Option<Answer> {
         let run = self.run.as_ref()?;
-        Some(Answer { index: run.request.index, progress: run.progress? })
+        Some(Answer { boot: run.request.boot, index: run.request.index, progress: run.progress? })
     }
 
     /// Whether the drivers must get no work from the state, even if a term is open.
@@ -195,7 +194,7 @@ impl Run {
 
 /// Whether a request is about this host's present absence. One from before it last rejoined has an older term.
 fn applies(replica: &Replica, request: &Request) -> bool {
-    request.boot == Beat::boot_of(replica.identity().boot.as_str())
+    request.boot == boot_of(&replica.identity().boot)
         && request.term > replica.state().term()
         && !replica.term_is_open()
         && !replica.has_lost_state()

@@ -23,8 +23,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use crate::state::services::record::ServiceRecord;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::witness::hand_over::{Answer, Progress, Request};
-use belay_proto::witness::service::Beat;
+use belay_proto::witness::hand_over::{Answer, Progress, Request, boot_of};
 use belay_proto::{Index, NodeId, hash};
 use serde::{Deserialize, Serialize};
 
@@ -56,8 +55,8 @@ impl NodeRecord {
         matches!(&self.node_state, NodeState::Down(proof) if proof.is_hand_over())
     }
 
-    fn boot_in_heartbeats(&self) -> Option<u64> {
-        self.boot.as_ref().map(|boot| Beat::boot_of(boot.as_str()))
+    fn boot_hash(&self) -> Option<u64> {
+        self.boot.as_ref().map(boot_of)
     }
 }
 
@@ -66,18 +65,15 @@ impl State {
     pub(crate) fn hand_over_requests(&self) -> impl Iterator<Item = (NodeId, Request)> {
         self.fencing.victims().filter_map(|(node, victim)| {
             let &HandOver { asked, services, .. } = victim.hand_over.as_ref().filter(|it| !it.is_withdrawn)?;
-            Some((
-                node,
-                Request { boot: self.node(node)?.boot_in_heartbeats()?, term: self.term, index: asked, services },
-            ))
+            Some((node, Request { boot: self.node(node)?.boot_hash()?, term: self.term, index: asked, services }))
         })
     }
 
     /// Whether this answer belongs to the request for the host's present loss, and says something new.
-    pub(crate) fn awaits_answer(&self, node: NodeId, boot: u64, answer: Answer) -> bool {
+    pub(crate) fn awaits_answer(&self, node: NodeId, answer: Answer) -> bool {
         let request = self.fencing.victim(node).and_then(|victim| victim.hand_over.as_ref());
         request.is_some_and(|it| it.asked == answer.index && it.progress < Some(answer.progress))
-            && self.node(node).is_some_and(|it| !it.in_view() && it.boot_in_heartbeats() == Some(boot))
+            && self.node(node).is_some_and(|it| !it.in_view() && it.boot_hash() == Some(answer.boot))
     }
 
     /// Asks a victim to hand over, or withdraws that request.
@@ -94,8 +90,8 @@ impl State {
         }
     }
 
-    pub(in crate::state) fn apply_hand_over_answer(&mut self, node: NodeId, boot: u64, answer: Answer) {
-        if !self.awaits_answer(node, boot, answer) {
+    pub(in crate::state) fn apply_hand_over_answer(&mut self, node: NodeId, answer: Answer) {
+        if !self.awaits_answer(node, answer) {
             return;
         }
         let Some(victim) = self.fencing.victims.get_mut(&node) else { return };

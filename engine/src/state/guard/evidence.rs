@@ -142,7 +142,7 @@ fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
                 && state.membership.is_in_ring(*node);
             (absent && !refuted).then_some(*node).into_iter().collect()
         }
-        EntryPayload::Witness(Report::Answered { host, answer, .. }) => {
+        EntryPayload::Witness(Report::Answered { host, answer }) => {
             let request = state.fencing.victim(*host).and_then(|victim| victim.hand_over.as_ref());
             let is_released =
                 answer.progress == Progress::Released && request.is_some_and(|it| it.asked == answer.index);

@@ -134,7 +134,7 @@ impl State {
                 witnesses.access.insert(from, access.clone());
             }
             Report::Read(readings) => self.context.witnesses.note_readings(from, readings),
-            Report::Answered { host, boot, answer } => self.apply_hand_over_answer(*host, *boot, *answer),
+            Report::Answered { host, answer } => self.apply_hand_over_answer(*host, *answer),
         }
     }
 

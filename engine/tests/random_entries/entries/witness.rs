@@ -3,8 +3,7 @@
 use super::EntryGenerator;
 use belay_engine::state::State;
 use belay_proto::entry::EntryPayload;
-use belay_proto::witness::hand_over::{Answer, Progress};
-use belay_proto::witness::service::Beat;
+use belay_proto::witness::hand_over::{Answer, Progress, boot_of};
 use belay_proto::witness::{Access, Fault, Key, Pulse, Reading, Report, Witness, WitnessId};
 use belay_proto::{Index, Timestamp};
 
@@ -19,9 +18,9 @@ impl EntryGenerator<'_, '_> {
             }
             _ if !asked.is_empty() && self.dice.once_in(2) => {
                 let (host, index) = asked[self.dice.below(asked.len())];
-                let boot = state.node(host).and_then(|it| it.boot.as_ref()).map_or(0, |it| Beat::boot_of(it.as_str()));
+                let boot = state.node(host).and_then(|it| it.boot.as_ref()).map_or(0, boot_of);
                 let progress = [Progress::Frozen, Progress::Stopping, Progress::Released][self.dice.below(3)];
-                Report::Answered { host, boot, answer: Answer { index, progress } }
+                Report::Answered { host, answer: Answer { boot, index, progress } }
             }
             0..=2 => Report::Key(Key([7; 32])),
             3 => Report::Retired(id),

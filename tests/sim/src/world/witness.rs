@@ -203,7 +203,6 @@ impl Sim {
 
     fn write_heartbeat(&mut self, host: NodeId) {
         let (counter, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
-        let boot = self.hosts.get(&host).map_or(0, |h| Beat::boot_of(&h.boot_id()));
         let run_id = self.daemon(host).map(|daemon| daemon.run_id);
         let replays = self.witness.fault == Some(WitnessFault::Replays);
         let service = self.witness_service(host);
@@ -215,7 +214,8 @@ impl Sim {
         let Some((setup, &slot)) = setup.and_then(|setup| Some((setup, setup.slots.get(&host)?))) else {
             return service.is_writing = false;
         };
-        let record = Record { slot, key: setup.key.clone(), host, beat: Beat { boot, counter }, message };
+        let record =
+            Record { slot, key: setup.key.clone(), host, beat: Beat { boot: service.boot.into(), counter }, message };
         let mut pause = setup.token.0 / 4;
         if fault.is_none() {
             let takes = self.witness.latency();

@@ -45,13 +45,13 @@ impl Messages {
             return;
         }
         for said in tracks.messages() {
-            let (host, boot) = (said.host, said.boot);
-            let Some(answer) = said.message.answer.filter(|it| replica.state().awaits_answer(host, boot, *it)) else {
+            let host = said.host;
+            let Some(answer) = said.message.answer.filter(|it| replica.state().awaits_answer(host, *it)) else {
                 continue;
             };
             if self.reported.get(&host).is_none_or(|(sent, _)| sent.progress < answer.progress) {
                 self.reported.insert(host, (answer, step.now.mono_ms));
-                send(replica, step, Report::Answered { host, boot, answer });
+                send(replica, step, Report::Answered { host, answer });
             }
         }
     }

@@ -38,7 +38,6 @@ struct Track {
 /// What a host has said in its newest heartbeat on one witness.
 pub(super) struct Said<'a> {
     pub(super) host: NodeId,
-    pub(super) boot: u64,
     pub(super) wrote_after_ms: u64,
     pub(super) message: &'a Message,
 }
@@ -146,8 +145,7 @@ impl Tracks {
 
     pub(super) fn messages(&self) -> impl Iterator<Item = Said<'_>> {
         self.0.iter().filter_map(|(&(_, host), track)| {
-            let (message, boot) = (track.message.as_ref()?, track.highest.front()?.boot);
-            Some(Said { host, boot, wrote_after_ms: track.wrote_after_ms[0]?, message })
+            Some(Said { host, wrote_after_ms: track.wrote_after_ms[0]?, message: track.message.as_ref()? })
         })
     }
 
