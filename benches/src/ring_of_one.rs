@@ -100,6 +100,7 @@ impl RingOfOne {
                 progress,
                 quorate_round,
                 promised: state.term(),
+                stalls: false,
                 outlived: None,
                 protocol: state.protocol(),
                 software: Software::this_build(),

@@ -482,11 +482,17 @@ impl Cluster {
     /// assume that it has.
     #[must_use]
     pub fn uses_watchdog(&self, node: NodeId) -> bool {
+        self.uses_watchdog_if(node, self.tie_breaker().is_some())
+    }
+
+    /// The same, for a cluster whose protocol decides whether it has a tie-breaker.
+    #[must_use]
+    pub fn uses_watchdog_if(&self, node: NodeId, has_tie_breaker: bool) -> bool {
         !self.two_node
             && self.nodes.get(&node).is_some_and(|node| match self.fence_daemon.watchdog {
                 WatchdogUse::Auto => node.methods.is_empty(),
                 WatchdogUse::Always => true,
-                WatchdogUse::Fallback => self.nodes.len() >= 3 || node.methods.is_empty(),
+                WatchdogUse::Fallback => self.nodes.len() >= 3 || has_tie_breaker || node.methods.is_empty(),
                 WatchdogUse::Never => false,
             })
     }

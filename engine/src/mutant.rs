@@ -55,6 +55,8 @@ mutants! {
     HeartbeatsAreIgnored,
     /// A host confirms a hand-over without having stopped its services.
     HandOverStopsNothing,
+    /// Half of the cluster goes on without having claimed the witness.
+    HalfNeedsNoClaim,
     /// Two members fence the same victim at once.
     TwoFencers,
     /// No member takes over if the one that should switch on a fenced host dies.

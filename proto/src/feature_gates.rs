@@ -309,6 +309,8 @@ rules! {
         WitnessesVeto,
         /// The services of a host that was cut off and could not be fenced stayed there until an administrator acted.
         HostsHandOver,
+        /// No half of a cluster could open a term, unless `two_node` let both do so.
+        WitnessesVote,
     }
 }
 

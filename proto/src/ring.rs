@@ -11,6 +11,7 @@ use crate::entry::{Entry, Member};
 use crate::ids::{BootId, Incarnation, Index, NodeId, Term};
 use crate::protocol::{Protocol, Software};
 use crate::time::Timestamp;
+use crate::witness::vote::Base;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::{fmt, io};
@@ -95,6 +96,23 @@ pub enum RingMessage {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         after_outage: bool,
     },
+    /// In a round with exactly half of the votes: the sender's promise of this term is on disk, so that the half may
+    /// claim the witness's vote.
+    ReadyToClaim {
+        /// The round.
+        round: RoundId,
+        /// The term.
+        term: Term,
+        /// What the sender has on disk.
+        stored: Base,
+    },
+    /// The sender has won the witness's vote for this term.
+    ClaimWon {
+        /// The round.
+        round: RoundId,
+        /// The term.
+        term: Term,
+    },
     /// The quorum service reported the loss of quorum without a new ring.
     QuorumLost {
         /// The round.
@@ -172,6 +190,9 @@ pub struct Hello {
     pub protocol: Protocol,
     /// Its build of Belay.
     pub software: Software,
+    /// With a tie-breaker: its store accepts no writes, so the others must do without its vote.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stalls: bool,
 }
 
 impl Hello {
@@ -315,9 +336,10 @@ crate::since! {
         FIRST: Sync { round, ring, hosts, without }, Hello(hello), Snapshot(part), Quorate { round, term, time; V0_4: after_outage },
             QuorumLost { round }, Entry(entry), Persisted { round, index, on_disk }, Alive { sign, heard };
         TRUST: EntryPart { round, part, parts, data };
+        V0_4: ReadyToClaim { round, term, stored }, ClaimWon { round, term };
     }
     struct LifeSign { FIRST: boot, at_ms; }
-    struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; }
+    struct Hello { FIRST: round, boot, incarnation, progress, quorate_round, promised, outlived, protocol, software; V0_4: stalls; }
     struct SurvivorEvidence { FIRST: life, others; TRUST: passed; }
     struct SnapshotPart { FIRST: round, part, parts, data; SCALE: compressed; }
 }

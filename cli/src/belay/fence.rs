@@ -162,7 +162,7 @@ fn wait_for_storage(status: &Status, host: &str, wait: Span, console: &mut Conso
 /// power it on again.
 fn ensure_others_keep_quorum(state: &State, status: &Status, member: &MemberStatus) -> Result<(), Failure> {
     let others = status.members.iter().filter(|other| other.online && other.id != member.id);
-    if state.are_majority(&others.map(|other| other.id).collect::<Vec<_>>()) {
+    if state.could_go_on(&others.map(|other| other.id).collect::<Vec<_>>()) {
         return Ok(());
     }
     let absent = status.members.iter().filter(|other| other.configured && !other.online);

@@ -57,6 +57,11 @@ pub(super) fn run(socket: &Path, options: &StartAlone, console: &mut Console) ->
     let cluster = signs_of_life::configuration(socket)?;
     let other = match cluster.nodes.values().find(|host| host.id != status.node) {
         Some(other) if cluster.two_node && cluster.nodes.len() == 2 => other,
+        _ if cluster.tie_breaker().is_some() => {
+            return Err(Failure::of(
+                "with a tie-breaker, a host goes on alone whenever that is safe; see: belay witness take-over --help",
+            ));
+        }
         _ => return Err(Failure::of("start-alone is only for two hosts with two_node; see: belay vm permit --help")),
     };
     let name = &other.name;

@@ -1,6 +1,6 @@
 //! Parses a hand-written `corosync.conf`, and compares its hosts, votes and quorum settings with `cluster.conf`.
 
-use super::{address, is_two_node, quorum_device};
+use super::{DEVICE_MODEL, address, is_two_node, quorum_device};
 use crate::model::Cluster;
 use belay_proto::NodeId;
 use std::collections::BTreeMap;
@@ -64,6 +64,27 @@ impl CorosyncConf {
     }
 }
 
+fn tie_breaker_differences(cluster: &Cluster, written: &CorosyncConf) -> Vec<String> {
+    match (cluster.tie_breaker().is_some(), written.get("quorum.device.model") == Some(DEVICE_MODEL)) {
+        (false, false) => Vec::new(),
+        (false, true) => vec![format!("it has a quorum device of the model {DEVICE_MODEL}, but no witness has a vote")],
+        (true, false) => {
+            vec![format!("it has no quorum device of the model {DEVICE_MODEL}, which the witness's vote needs")]
+        }
+        (true, true) => {
+            // By default the device has so many votes that the hosts lose quorum when one of them fails.
+            let votes = (written.get("quorum.device.votes") != Some("1"))
+                .then(|| "its quorum device does not have exactly 1 vote".to_owned());
+            // The first waits for the idle device too, and with the others corosync does not start.
+            let conflicts = ["wait_for_all", "auto_tie_breaker", "last_man_standing", "allow_downscale"]
+                .into_iter()
+                .filter(|name| written.get(&format!("quorum.{name}")).is_some_and(|value| value != "0"))
+                .map(|name| format!("it has {name}, which does not work with the witness's vote"));
+            votes.into_iter().chain(conflicts).collect()
+        }
+    }
+}
+
 /// The differences that can drop a host from the membership or make the cluster lose quorum. Each is a sentence whose
 /// subject is `corosync.conf`.
 #[must_use]
@@ -83,6 +104,7 @@ pub fn differences(cluster: &Cluster, corosync_conf: &str) -> Vec<String> {
         let word = |host: Option<&str>| host.map_or_else(|| "none".to_owned(), str::to_owned);
         found.push(format!("its quorum device is {}, not {}", word(device), word(quorum_device(cluster))));
     }
+    found.extend(tie_breaker_differences(cluster, &written));
     if written.get("quorum.device.timeout").is_some_and(|ms| ms.parse::<u32>().is_ok_and(|ms| ms > 10_000)) {
         found.push("its quorum device has a timeout above 10000, so two separated hosts may both go on".to_owned());
     }

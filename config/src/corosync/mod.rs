@@ -19,6 +19,9 @@ pub use take_over::{keeping, losses};
 /// Link 0 uses this UDP port, and each further link the next one.
 pub const FIRST_PORT: u32 = 5405;
 
+/// The name of the quorum device through which `belayd` tells corosync that it has won the witness's vote.
+pub const DEVICE_MODEL: &str = "belay";
+
 /// libknet 1.27 rejects a shorter ping timeout, and corosync 3.1.8 then fails to start. `corosync -t` does not detect
 /// that.
 const SHORTEST_PING_TIMEOUT_MS: u32 = 200;
@@ -93,6 +96,12 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
         let _ = write!(
             text,
             "  device {{\n    model: net\n    votes: 1\n    net {{\n      host: {host}\n      algorithm: ffsplit\n    }}\n  }}\n"
+        );
+    } else if cluster.tie_breaker().is_some() && protocol.has(FeatureGate::WitnessesVote) {
+        // `belayd` is the device. The timeouts say how long its vote outlives it.
+        let _ = write!(
+            text,
+            "  device {{\n    model: {DEVICE_MODEL}\n    votes: 1\n    timeout: 3000\n    sync_timeout: 3000\n  }}\n"
         );
     } else if is_two_node(cluster) {
         text.push_str("  two_node: 1\n");

@@ -180,7 +180,8 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     fencing::report_unused_devices(&device_lists, &node_lists, findings);
     let nodes = node_lists.first().copied().unwrap_or(root);
     network::warn_of_partial_second_link(&members, nodes, findings);
-    let quorum = quorum::read(cman, &members, nodes, findings);
+    let witness_settings = witness::read(witness, findings);
+    let quorum = quorum::read(cman, &members, witness_settings.vote, nodes, findings);
     let failover_domains = domains::read(&rm, &members, findings);
     let migration_uri = rm.iter().find_map(|rm| machine::migration_uri(&mut Values::of(*rm, findings)));
     let (mut services, vms) = vms::read(&rm, migration_uri.clone(), &members, &failover_domains, findings);
@@ -198,7 +199,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
         expected_votes: quorum.expected_votes,
         totem: network::totem(totem, hosts, findings),
         qdevice: network::qdevice(qdevice, quorum.two_node, findings),
-        witness: witness::read(witness, findings),
+        witness: witness_settings,
         fence_daemon: fence_daemon::read(fence_daemon, quorum.two_node, findings),
         fence_devices: devices,
         failover_domains,
@@ -210,6 +211,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
         ..Cluster::default()
     };
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
+    witness::review_vote([witness, fence_daemon], &mut cluster, findings);
     cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
     network::check_addresses(&cluster, &node_lists, findings);
     let groups = affinity_groups::AffinityGroups::of(&cluster);

@@ -12,6 +12,7 @@ use super::xml::{self, Xml};
 pub(super) fn read(
     cman: Option<Xml<'_>>,
     members: &Members,
+    witness_votes: bool,
     report_at: Xml<'_>,
     findings: &mut Findings<'_>,
 ) -> Quorum {
@@ -30,7 +31,8 @@ pub(super) fn read(
     }
     if !quorum.two_node && members.complete() && members.declared_count > 0 {
         let needed = quorum.expected_votes.map_or(sum, |expected| expected.max(sum)) / 2 + 1;
-        check_majority(members, sum, needed, report_at, findings);
+        let breaks_tie = witness_votes && 2 * (needed - 1) == sum;
+        check_majority(members, sum, needed - u32::from(breaks_tie), report_at, findings);
     }
     quorum
 }

@@ -88,6 +88,9 @@ rows! { WitnessSettings {
     "path" new: Text;
     /// The ID that `belay witness init` has written to that witness. Hosts write to no device that has another ID.
     "id" new: Text;
+    /// Makes that witness a [tie-breaker](tie-breaker.md), which lets one half of the cluster go on. It has no effect with
+    /// `two_node`, or while the sum of the votes is odd.
+    "vote" new: Switch(Integer) => vote;
 } other fields { configured }}
 
 // The limits are those of corosync for `nodeid`, and of cman for `votes`.

@@ -1,4 +1,4 @@
-//! Reads which host of a two-node cluster should win a fence race.
+//! Reads which host of a two-node cluster should win a fence race, or which half the tie-breaker prefers.
 //!
 //! With `two_node`, both hosts stay quorate in a network partition, and each tries to fence the other. Unless one of
 //! them waits, both could be switched off.
@@ -11,9 +11,10 @@ use crate::model::{Cluster, Node, Survivor};
 /// `fence_daemon/@survivor`. It depends on the hosts and their fence methods, so it is read after them.
 pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut Findings<'_>) -> Survivor {
     let both_quorate = cluster.two_node && cluster.qdevice.is_none() && cluster.nodes.len() == 2;
+    let has_tie_breaker = cluster.tie_breaker().is_some();
     let delayed = has_unequal_delays(cluster);
     let Some(value) = element.and_then(|element| Values::of(element, findings).text("survivor")) else {
-        return if both_quorate && !delayed { Survivor::Auto } else { Survivor::None };
+        return if both_quorate && !delayed || has_tie_breaker { Survivor::Auto } else { Survivor::None };
     };
     let name = value.value.trim();
     let survivor = match (name.to_ascii_lowercase().as_str(), cluster.nodes.values().find(|node| node.name == name)) {
@@ -27,6 +28,10 @@ pub(super) fn read(element: Option<Xml<'_>>, cluster: &Cluster, findings: &mut F
             Survivor::Auto
         }
     };
+    // Only the half that wins the witness's vote fences, so there is no race to warn of.
+    if has_tie_breaker {
+        return survivor;
+    }
     if !both_quorate {
         findings
             .warning(value.at, "survivor is not used: it is for two hosts with two_node and without a qdevice")

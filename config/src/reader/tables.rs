@@ -49,7 +49,7 @@ const ELEMENTS: &[ElementSchema] = &[
         ],
         required: &["clusternodes"],
         unused_children: &[
-            (&["quorumd"], "with two hosts, a server can replace the quorum disk: <qdevice host=\"…\"/>"),
+            (&["quorumd"], "a witness replaces the quorum disk: belay witness init --vote PATH"),
             (&["logging"], JOURNAL),
             (&["uidgid"], "only root uses corosync"),
             (&["dlm", "gfs_controld"], DLM),

@@ -7,10 +7,13 @@ use super::fields::Model;
 use super::findings::Findings;
 use super::values::Values;
 use super::xml::Xml;
-use crate::model::WitnessSettings;
+use crate::model::{Cluster, WitnessSettings};
+use belay_proto::Span;
 use belay_proto::witness::Witness;
 
 const INIT: &str = "let this command write both attributes: belay witness init PATH";
+/// The surviving half must notice the loss, win its claim and disarm its watchdogs within this time.
+const WATCHDOG_TIMEOUT: Span = Span::seconds(10);
 
 pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> WitnessSettings {
     let mut settings = WitnessSettings::default();
@@ -19,6 +22,33 @@ pub(super) fn read(element: Option<Xml<'_>>, findings: &mut Findings<'_>) -> Wit
     settings.read_all(&mut values);
     settings.configured = configured(&mut values);
     settings
+}
+
+/// Warns if the vote has no effect, and adapts the watchdog's default to a tie-breaker.
+pub(super) fn review_vote(
+    [witness, fence_daemon]: [Option<Xml<'_>>; 2],
+    cluster: &mut Cluster,
+    findings: &mut Findings<'_>,
+) {
+    if cluster.tie_breaker().is_some()
+        && fence_daemon.is_none_or(|it| Values::of(it, findings).at("watchdog_timeout").is_none())
+    {
+        cluster.fence_daemon.watchdog_timeout = WATCHDOG_TIMEOUT;
+    }
+    let Some(at) = witness.and_then(|it| Values::of(it, findings).at("vote")) else { return };
+    let sum = cluster.nodes.values().map(|node| node.votes).fold(0, u32::saturating_add);
+    let (why, help) = if !cluster.witness.vote {
+        return;
+    } else if cluster.two_node {
+        ("two_node is set", "remove two_node and expected_votes")
+    } else if cluster.voting_witness().is_none() {
+        ("no witness with path and id is in use", "run: belay witness init --vote PATH")
+    } else if cluster.expected_votes.is_some_and(|expected| expected > sum) {
+        ("expected_votes is more than the votes of the hosts", "remove expected_votes")
+    } else {
+        return;
+    };
+    findings.warning(at, format!("the witness has no vote, because {why}")).help(help);
 }
 
 fn configured(values: &mut Values<'_, '_, '_>) -> Option<Witness> {

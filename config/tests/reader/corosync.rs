@@ -42,6 +42,23 @@ fn corosync_conf_follows_from_cluster_conf() {
 }
 
 #[test]
+fn a_tie_breaker_is_a_device_with_one_vote() {
+    let witness = format!(r#"<witness path="/srv/vm" id="{}" vote="1"/>"#, "01".repeat(16));
+    let cluster = model(&PAIR.replace(r#"<cman two_node="1" expected_votes="1"/>"#, &witness));
+    let text = write(&cluster, true);
+    assert!(text.contains("model: belay\n    votes: 1\n") && !text.contains("two_node"), "{text}");
+    assert!(!write_for(Protocol::RELEASED, &cluster, true).contains("model: belay"));
+    assert_eq!(differences(&cluster, &text), Vec::<String>::new());
+    let by_hand = text.replace("belay\n    votes: 1", "belay").replace("  device {", "  wait_for_all: 1\n  device {");
+    assert_eq!(
+        differences(&cluster, &by_hand).join("; "),
+        "its quorum device does not have exactly 1 vote; it has wait_for_all, which does not work with the witness's vote"
+    );
+    assert!(differences(&model(PAIR), &text).join("; ").ends_with("but no witness has a vote"));
+    assert!(differences(&cluster, &write(&model(PAIR), true)).join("; ").ends_with("which the witness's vote needs"));
+}
+
+#[test]
 fn a_file_of_belay_is_known_and_does_not_differ() {
     for more in ["", "<totem token='500'/>", "<cman expected_votes='4'/>"] {
         let cluster = model(&with(more));

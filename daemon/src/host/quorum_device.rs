@@ -1,13 +1,24 @@
 //! Checks that the quorum device votes for this host. While both hosts are up, nothing else shows that its vote is
-//! missing.
+//! missing. Also checks that no other device is in the way of the witness's vote.
 
 use super::{Host, confirm_after_delay};
+use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::check::{Finding, FindingKind};
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     let configured = || host.output(&["corosync-cmapctl", "-g", "quorum.device.net.host"]);
     let look = || evaluate(&configured()?, &host.output(&["corosync-quorumtool", "-s"])?);
-    confirm_after_delay(|| Vec::from_iter(look()))
+    confirm_after_delay(|| Vec::from_iter(look().or_else(|| former_device(host))))
+}
+
+/// Corosync accepts only one device, and `corosync-qdevice` stays registered after a reload that has removed it.
+fn former_device(host: &Host) -> Option<Finding> {
+    let model = host.output(&["corosync-cmapctl", "-g", "quorum.device.model"])?;
+    let is_in_the_way = model.split_whitespace().last() == Some(DEVICE_MODEL)
+        && host.output(&["systemctl", "is-active", "corosync-qdevice"]).is_some();
+    let text = "corosync-qdevice is running, so corosync would refuse the witness's vote; run: systemctl disable --now \
+                corosync-qdevice";
+    is_in_the_way.then(|| Finding::new(FindingKind::QuorumDevice, text.to_owned()))
 }
 
 /// Parses the output of `corosync-quorumtool`, which shows for each host whether its quorum device is alive (`A`) and

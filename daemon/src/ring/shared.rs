@@ -2,6 +2,7 @@
 //! quorate.
 
 use crate::ring::RingError;
+use belay_proto::ring::RingId;
 use belay_system::Waker;
 use nix::poll::{PollFd, PollTimeout, poll};
 use std::collections::VecDeque;
@@ -33,6 +34,7 @@ struct Outbox {
     leaving: bool,
     /// The daemon has agreed that corosync may stop, and the thread has not passed that on yet.
     shutdown_allowed: bool,
+    vote: Option<RingId>,
 }
 
 /// The send queue: urgent messages first, and otherwise in the order in which they were proposed.
@@ -68,6 +70,8 @@ pub(super) struct TakenProposals {
     pub(super) leaving: bool,
     /// The daemon has agreed that corosync may stop.
     pub(super) shutdown_allowed: bool,
+    /// The ring in which this host has the witness's vote.
+    pub(super) vote: Option<RingId>,
 }
 
 impl RingShared {
@@ -113,11 +117,17 @@ impl RingShared {
             proposals: std::mem::take(&mut outbox.proposals),
             leaving: outbox.leaving,
             shutdown_allowed: std::mem::take(&mut outbox.shutdown_allowed),
+            vote: outbox.vote,
         }
     }
 
     pub(super) fn allow_shutdown(&self) {
         self.outbox().shutdown_allowed = true;
+        self.waker.wake();
+    }
+
+    pub(super) fn vote_in(&self, ring: Option<RingId>) {
+        self.outbox().vote = ring;
         self.waker.wake();
     }
 

@@ -5,6 +5,7 @@
 
 use super::shared::{RingShared, wait_for};
 use super::{QuorumProbe, RingError, RingEvent};
+use belay_proto::ring::RingId;
 use nix::poll::{PollFd, PollFlags};
 use std::io;
 use std::os::fd::AsFd;
@@ -126,6 +127,11 @@ impl Ring {
     /// Agrees that corosync may stop, in reply to [`RingEvent::ShutdownRequested`].
     pub fn allow_shutdown(&self) {
         self.shared.allow_shutdown();
+    }
+
+    /// Gives corosync the witness's vote for as long as this ring lasts, or takes it back.
+    pub fn vote_in(&self, ring: Option<RingId>) {
+        self.shared.vote_in(ring);
     }
 
     /// Leaves the ring cleanly, so that the other members get a new view at once.

@@ -79,6 +79,7 @@ impl Shell {
                 Action::KeepWatchdog { asked, resets_within } => self.watchdog.resume_inherited(asked, resets_within),
                 Action::DisarmWatchdog => self.watchdog.disarm(),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(until_ms),
+                Action::VoteInRing(ring) => self.ring.vote_in(ring),
                 Action::ReleaseRing => self.ring.allow_shutdown(),
                 Action::Log(severity, text) => journal::log(severity, &text),
             }

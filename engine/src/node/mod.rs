@@ -22,6 +22,7 @@ mod tests;
 use crate::state::State;
 pub use crate::state::config::FileRefusal;
 use belay_proto::ring::{RingId, RingMessage};
+use belay_proto::witness::service::News;
 use belay_proto::{Index, Term};
 pub use limits::too_large;
 use replica::Replica;
@@ -134,7 +135,14 @@ impl Node {
             Event::Health(report) => tasks.health.set_report(replica, step, report),
             Event::Addresses(addresses) => tasks.health.set_addresses(addresses),
             Event::Networks(networks) => tasks.health.set_networks(networks),
-            Event::Witness(news) => tasks.witness.receive(replica, step, news),
+            Event::Witness(news) => {
+                match &news {
+                    News::Connected(_) => replica.witness_reconnects(step),
+                    News::Vote { id, result } => replica.witness_answered(step, *id, result.clone()),
+                    _ => {}
+                }
+                tasks.witness.receive(replica, step, news);
+            }
             Event::ConfigFile { version, text } => match tasks.file.read(replica, version, text) {
                 Ok(config) => replica.set_own_file(config),
                 Err(refusal) => tasks.file.refuse(replica, step, refusal),
@@ -155,6 +163,8 @@ impl Node {
             self.rely_on_quorum(step, ring, true);
         }
         let Self { replica, tasks } = self;
+        let now = step.now;
+        replica.contest(step, |replica, half| tasks.claim_delay_ms(replica, half, now));
 
         // The configuration. A host that was removed begins to leave here, before it takes another request.
         tasks.file.offer(replica, step);
@@ -199,6 +209,7 @@ impl Node {
             replica.acknowledge(step);
             heartbeat::report_silent_members(replica, step);
             replica.leave_out_silent_members(step);
+            replica.review_voters(step);
             heartbeat::send_sign_of_life(replica, step);
             tasks.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);

@@ -281,6 +281,8 @@ pub enum Action {
     RefuseIncomingMigrations,
     /// Leave the ring and exit.
     LeaveRing,
+    /// Give corosync the witness's vote for as long as this ring lasts, or take it back.
+    VoteInRing(Option<RingId>),
     /// Let corosync stop.
     ReleaseRing,
     /// Write this to the host's log.

@@ -165,6 +165,6 @@ impl State {
     /// Whether the other members would have no quorum without this one.
     pub(crate) fn is_needed_for_quorum(&self, host: NodeId) -> bool {
         let others = self.online().filter(|id| *id != host && self.overview().membership.is_online(*id));
-        !self.are_majority(&others.collect::<Vec<_>>())
+        !self.could_go_on(&others.collect::<Vec<_>>())
     }
 }

@@ -185,7 +185,7 @@ impl Overview<'_> {
     fn may_be_split_peer(self, id: NodeId, node: &NodeRecord) -> bool {
         let absent =
             matches!(node.node_state, NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { stopped: false });
-        let two_node = self.context.cluster().is_some_and(|config| config.two_node && config.nodes.contains_key(&id));
+        let two_node = self.context.two_node() && self.context.host(id).is_some();
         two_node && absent && !mutant::is(Mutant::TwoNodeBothStart)
     }
 

@@ -55,7 +55,7 @@ fn is_serial_shutdown(state: &State, shut_down: &BTreeSet<NodeId>) -> bool {
     let Some(began) = hosts().filter(|node| node.shuts_down()).map(|node| node.since).min() else { return false };
     let going = hosts().filter(|node| node.mode.current == NodeMode::Active && began <= node.since + IN_A_ROW_WITHIN);
     let staying: Vec<NodeId> = state.online().filter(|id| !shut_down.contains(id)).collect();
-    staying.is_empty() || going.count() > 1 && !state.are_majority(&staying)
+    staying.is_empty() || going.count() > 1 && !state.could_go_on(&staying)
 }
 
 /// Ends the shutdown if the hosts have rebooted since or it has expired, and extends it to hosts that joined late.

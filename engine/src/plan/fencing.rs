@@ -81,8 +81,11 @@ fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -
     // fence this host, and needs no head start.
     let has_left_ring = membership.node_state(node) == Some(&NodeState::Lost { host_alive: false });
     let is_first = state.fencing().attempts(node).saturating_add(1) == victim.first_attempt;
-    let yields =
-        has_left_ring && is_first && !state.fencing().is_asked_for(node) && survivor(state.overview()) == Some(node);
+    let yields = context.two_node()
+        && has_left_ring
+        && is_first
+        && !state.fencing().is_asked_for(node)
+        && survivor(state.overview()) == Some(node);
     let head_start = if yields { context.cluster().map(|config| config.fence_daemon.survivor_delay) } else { None };
     Some(HostOrder::Fence { by, head_start })
 }

@@ -15,14 +15,22 @@ pub(super) const PLAN: Plan = Plan { run, due: never };
 fn run(draft: &mut Draft<'_>) {
     let Overview { context, membership, .. } = draft.overview();
     let Some(config) = context.cluster() else { return };
-    let uses = |id: NodeId| config.uses_watchdog(id) && context.disarmed.is_none();
+    let has_tie_breaker = context.tie_breaker().is_some();
+    let uses =
+        |id: NodeId| config.uses_watchdog_if(id, has_tie_breaker) && context.disarmed.is_none() && !context.two_node();
     let members = || membership.iter().filter(|(_, record)| record.in_view());
     if !members().any(|(id, record)| record.watchdog.wanted || uses(id)) {
         return;
     }
     // If hosts leave on purpose until the rest have no quorum, the remaining members keep running and must not
     // self-fence. Leaving hosts are not counted here, so the watchdogs are disarmed before the quorum is lost.
-    let quorate = draft.are_majority(&membership.online());
+    //
+    // Only a majority can feed watchdogs, so a half that has won the witness's vote disarms its own. One of two hosts
+    // that could not win would be reset when the other one dies, so both disarm while either has that problem.
+    let online = membership.online();
+    let is_at_risk =
+        has_tie_breaker && config.nodes.len() == 2 && context.has_witness() && !draft.overview().could_claim(&online);
+    let quorate = draft.are_majority(&online) && !is_at_risk;
     let wanted = |id: NodeId, record: &NodeRecord| {
         let emptied =
             record.mode.current == NodeMode::Maintenance && record.mode.drain.as_ref().is_none_or(|drain| drain.empty);

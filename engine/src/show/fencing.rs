@@ -126,8 +126,7 @@ fn stays_off_alarm(state: &State, node: NodeId, record: &NodeRecord) -> Option<A
 /// A clause to append to a message about an absent host, if the loss of one more member could cost the quorum.
 pub(super) fn quorum_risk(state: &State) -> &'static str {
     let online: Vec<NodeId> = state.online().collect();
-    let is_spare =
-        |one: &NodeId| state.are_majority(&online.iter().copied().filter(|id| id != one).collect::<Vec<_>>());
+    let is_spare = |one: &NodeId| state.could_go_on(&online.iter().copied().filter(|id| id != one).collect::<Vec<_>>());
     if online.iter().all(is_spare) { "" } else { ", and the cluster can lose quorum if one more host fails" }
 }
 

@@ -54,6 +54,7 @@ pub(crate) fn statuses(overview: Overview<'_>) -> Vec<WitnessStatus> {
             path: witness.path.clone(),
             automatic: witness.mount.is_some(),
             shared: context.witnesses.shared.contains(&witness.id),
+            votes: context.tie_breaker() == Some(witness),
             writers: writers.map(|(id, _)| context.node_name(*id)).collect(),
             problems: describe(overview, &members),
         }
@@ -89,8 +90,13 @@ fn failure_alarm(overview: Overview<'_>, witness: &Witness) -> Option<Alarm> {
     if members.is_empty() {
         return None;
     }
+    let consequence = if overview.context.tie_breaker() == Some(witness) {
+        "It may be unable to break a tie, so losing half of the hosts could cost the quorum"
+    } else {
+        "Failover still works, but may not notice a false proof of fencing"
+    };
     let text = format!(
-        "the witness {} does not work: {}. Failover still works, but may not notice a false proof of fencing",
+        "the witness {} does not work: {}. {consequence}",
         clean(&witness.path),
         describe(overview, &members).join("; ")
     );

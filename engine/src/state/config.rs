@@ -104,6 +104,7 @@ impl State {
             let why = strands_services(self.overview(), &config)
                 .or_else(|| resource_groups::refusal(self.overview(), &config));
             let why = why.or_else(|| self.removal_refusal(&config));
+            let why = why.or_else(|| self.overview().vote_refusal(present, &config));
             if let Some(why) = why.or_else(|| costs_quorum(self.overview(), present, &config)) {
                 return Err(why);
             }
@@ -130,7 +131,9 @@ impl State {
         let old = self.context.config().cloned();
         let quorum = old.as_ref().map_or(0, |old| old.quorum());
         self.review_fence_devices(&config);
+        let had_two_node = self.context.two_node();
         self.context.configure(text, config);
+        self.context.leaves_two_node |= had_two_node && self.context.tie_breaker().is_some();
         self.services.rebuild_index(&self.context);
         self.context.configured = self.context.index;
         self.context.note(event(EventName::ConfigInForce, note), None);

@@ -61,6 +61,9 @@ pub(crate) struct Context {
     pub(crate) balances_at: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Witnesses::is_unused")]
     pub(crate) witnesses: Witnesses,
+    /// A tie-breaker has replaced `two_node`, but the other host may not have stored that yet, and may go on alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) leaves_two_node: bool,
     /// Set in the copy of the state on which `what_if` plays the loss of a host. A VM then has a place only where the
     /// memory pools have room for it, although the real cluster may try another host as a last resort.
     #[serde(skip)]
@@ -176,7 +179,7 @@ impl Context {
 
     /// Whether this is a two-node cluster, in which each host is quorate on its own.
     pub(crate) fn two_node(&self) -> bool {
-        self.cluster().is_some_and(|config| config.two_node)
+        self.leaves_two_node || self.cluster().is_some_and(|config| config.two_node)
     }
 
     /// The host's name, or its node id if it is not in the configuration.
@@ -205,7 +208,7 @@ belay_proto::since! {
         FIRST: index, time, config_text, configured, locked, disarmed, journal;
         POWER: shutdown, hosts_shut_down, hosts_go_in_a_row, wall_clock;
         V0_3: patch, balances_at;
-        V0_4: witnesses;
+        V0_4: witnesses, leaves_two_node;
         [skipped: predicts_failover, protocol, config, rules]
     }
 }

@@ -91,7 +91,7 @@ use services::managed::ManagedService;
 use services::record::ServiceRecord;
 use std::collections::{BTreeMap, BTreeSet};
 use voter_set::OutgoingVoters;
-pub(crate) use voter_set::VoterSet;
+pub(crate) use voter_set::{Half, VoterSet};
 
 /// The replicated state. Its serialized form is the snapshot that members store and send to each other.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

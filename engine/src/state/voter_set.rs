@@ -13,6 +13,9 @@
 //! Before step 2, every committed entry is stored on such a majority. After it, every such majority contains a host
 //! that knows the change, whose more advanced state wins the round and demands a majority of the new set.
 //!
+//! With a tie-breaker, exactly half of the votes can take the place of a majority (`node/replica/claim`). The voter set
+//! names the witness, so that adding, replacing or removing it is such a change too.
+//!
 //! `voter_set/model.rs` checks this exhaustively for small clusters. See also
 //! `docs/developers/decisions/018-every-two-majorities-share-a-host.md`.
 
@@ -20,6 +23,7 @@ use super::State;
 use crate::mutant::{self, Mutant};
 use belay_config::model::Cluster;
 use belay_proto::entry::EntryPayload;
+use belay_proto::witness::WitnessId;
 use belay_proto::{FeatureGate, Index, NodeId};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -34,13 +38,36 @@ pub(crate) struct VoterSet {
     /// therefore store an entry while both are members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     two_node: bool,
+    /// The witness whose vote lets one half go on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    witness: Option<WitnessId>,
+}
+
+/// Hosts that are no majority, but may go on if they win the vote of a witness.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Half {
+    pub(crate) witness: WitnessId,
+    /// Those of the hosts that have a vote, in the order in which they were given.
+    pub(crate) voters: Vec<NodeId>,
+}
+
+impl Half {
+    /// `Some` if these hosts have exactly half of the votes in each voter set of which they are no majority, and there
+    /// is such a set. All those sets must name the same witness.
+    pub(crate) fn of(voter_sets: &[VoterSet], hosts: &[NodeId]) -> Option<Self> {
+        let mut lacking = voter_sets.iter().filter(|voter_set| !voter_set.has_quorum(hosts)).peekable();
+        let witness = lacking.peek()?.witness?;
+        let voters = hosts.iter().copied().filter(|id| voter_sets.iter().any(|it| it.has_vote(*id))).collect();
+        let half = Self { witness, voters };
+        lacking.all(|voter_set| voter_set.is_halved_by(&half)).then_some(half)
+    }
 }
 
 impl VoterSet {
     /// The voter set with all hosts of a configuration, including those that have never joined.
     pub(crate) fn of(config: &Cluster) -> Self {
         let votes = config.nodes.values().map(|node| (node.id, node.votes)).collect();
-        Self { votes, quorum: config.quorum(), two_node: config.two_node }
+        Self { votes, quorum: config.quorum(), two_node: config.two_node, witness: None }
     }
 
     /// The voter set of protocols without [`FeatureGate::AllHostsVote`], in which a host has no vote until it has
@@ -52,7 +79,7 @@ impl VoterSet {
         let unseen = config.expected_votes().saturating_sub(sum(&votes));
         votes.retain(|(id, _)| joined(*id));
         let quorum = if two_node { 1 } else { (sum(&votes) + unseen) / 2 + 1 };
-        Self { votes, quorum, two_node }
+        Self { votes, quorum, two_node, witness: None }
     }
 
     /// Whether this host has a vote.
@@ -60,9 +87,18 @@ impl VoterSet {
         self.votes.iter().any(|(id, votes)| *id == node && *votes > 0)
     }
 
+    fn votes_of(&self, hosts: &[NodeId]) -> u32 {
+        self.votes.iter().filter(|(id, _)| hosts.contains(id)).map(|(_, votes)| votes).sum()
+    }
+
     /// Whether these hosts are a majority.
     pub(crate) fn has_quorum(&self, hosts: &[NodeId]) -> bool {
-        self.votes.iter().filter(|(id, _)| hosts.contains(id)).map(|(_, votes)| votes).sum::<u32>() >= self.quorum
+        self.votes_of(hosts) >= self.quorum
+    }
+
+    /// A set with a witness has an even sum of votes, so half of it is one less than the quorum.
+    fn is_halved_by(&self, half: &Half) -> bool {
+        self.witness == Some(half.witness) && self.votes_of(&half.voters) + 1 == self.quorum
     }
 
     /// Whether every later majority contains one of `members`. With `two_node`, that takes `all` members of the round.
@@ -75,10 +111,14 @@ impl VoterSet {
     /// `members` has each member's last acknowledged index. Example: three hosts with one vote each have acknowledged
     /// 9, 7 and 4. The quorum is 2, so the result is 7. If the first host had three votes, it would be a majority alone
     /// (3 of 5), and the result would be 9. With `two_node`, the result is the lowest index of all members.
-    pub(crate) fn quorum_index(&self, members: &BTreeMap<NodeId, Index>) -> Index {
+    ///
+    /// In a term that a half has `won`, an index that all of that half have acknowledged counts too.
+    pub(crate) fn quorum_index(&self, members: &BTreeMap<NodeId, Index>, won: Option<&Half>) -> Index {
         if self.two_node {
             return members.values().copied().min().unwrap_or_default();
         }
+        let voters = won.filter(|half| self.is_halved_by(half)).into_iter().flat_map(|half| &half.voters);
+        let of_half = voters.map(|id| members.get(id).copied().unwrap_or_default()).min();
         let of = |(id, votes): &(NodeId, u32)| members.get(id).map(|index| (Reverse(*index), *votes));
         let mut reached: Vec<(Reverse<Index>, u32)> = self.votes.iter().filter_map(of).collect();
         reached.sort_unstable();
@@ -87,7 +127,7 @@ impl VoterSet {
             sum += votes;
             sum >= self.quorum
         });
-        last.map(|(Reverse(index), _)| index).unwrap_or_default()
+        last.map(|(Reverse(index), _)| index).max(of_half).unwrap_or_default()
     }
 }
 
@@ -112,7 +152,8 @@ impl State {
         let config = self.context.cluster()?;
         let joined = |id| self.membership.get(id).is_some_and(|record| record.boot.is_some());
         let all = self.context.has(FeatureGate::AllHostsVote);
-        Some(if all { VoterSet::of(config) } else { VoterSet::of_joined(config, joined) })
+        let voter_set = if all { VoterSet::of(config) } else { VoterSet::of_joined(config, joined) };
+        Some(VoterSet { witness: self.context.tie_breaker().map(|witness| witness.id), ..voter_set })
     }
 
     /// All voter sets of which a majority is needed: the current one, then the outgoing ones. Empty without a
@@ -125,6 +166,18 @@ impl State {
     #[must_use]
     pub fn are_majority(&self, hosts: &[NodeId]) -> bool {
         self.voter_sets().iter().all(|voter_set| voter_set.has_quorum(hosts))
+    }
+
+    /// Whether these members could go on without the others: as a majority, or as a half whose witness works.
+    #[must_use]
+    pub fn could_go_on(&self, hosts: &[NodeId]) -> bool {
+        self.are_majority(hosts)
+            || Half::of(&self.voter_sets(), hosts).is_some_and(|half| self.overview().could_claim(&half.voters))
+    }
+
+    /// Whether some voter set has a witness.
+    pub(crate) fn has_tie_breaker(&self) -> bool {
+        self.context.tie_breaker().is_some() || self.outgoing_voters.voter_sets.iter().any(|it| it.witness.is_some())
     }
 
     /// Whether the current members would still be a majority if the hosts that have never joined had their votes too.
@@ -159,12 +212,13 @@ impl State {
     pub(super) fn apply_votes_stored(&mut self, changed: Index) {
         if self.votes_changed() == Some(changed) {
             self.outgoing_voters = OutgoingVoters::default();
+            self.context.leaves_two_node = false;
         }
     }
 }
 
 belay_proto::since! {
-    struct VoterSet { ELECTORATE: votes, quorum, two_node; }
+    struct VoterSet { ELECTORATE: votes, quorum, two_node; V0_4: witness; }
     struct OutgoingVoters { ELECTORATE: changed, voter_sets; }
 }
 

@@ -143,7 +143,7 @@ impl WhatIf {
         let mut what_if = Self::new(online, State::new());
         what_if.apply_view();
         what_if.apply(EntryPayload::Config { text: config.to_owned() });
-        what_if.quorate = what_if.votes() >= cluster.quorum();
+        what_if.quorate = what_if.votes() >= cluster.votes_to_go_on();
         let played = what_if.finish(Timestamp(0), None);
         Ok((what_if, played))
     }
@@ -251,7 +251,7 @@ impl WhatIf {
 
     /// The membership changed: apply a new view if the remaining members have quorum.
     fn change_view(&mut self) {
-        let quorum = self.state.config().map_or(1, |config| config.quorum());
+        let quorum = self.state.config().map_or(1, |config| config.votes_to_go_on());
         self.quorate = self.votes() >= quorum;
         if self.quorate {
             self.apply_view();

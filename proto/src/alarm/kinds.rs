@@ -62,6 +62,11 @@ Urgent {
         "After a boot, a host of a two-node cluster has no quorum until it has seen the other host, so it starts no VMs. Start the \
          other host. If that host is off and will stay off, [continue without it](two-hosts.md#one-of-two-hosts-starts-alone) with \
          `belay start-alone`."
+    WitnessRefuses "witness-refuses" "Half of the cluster does not get the witness's vote" []
+        "The hosts that this host can reach have exactly half of the votes, and the [tie-breaker](tie-breaker.md) does not let them \
+         go on, so they start no VMs. Either the witness does not work, or the other hosts have gone on alone, and may have accepted \
+         changes that this host does not know. Start those hosts, or repair the network. If they are off and will stay off, \
+         [take over](tie-breaker.md#the-newer-host-does-not-return)."
     VmFrozenByBelay "vm-frozen-by-belay" "Belay froze a VM after an internal error" ["belay why SERVICE", "belay unfreeze SERVICE"]
         "Belay checks each of its own decisions before a host acts on it: for example, that no VM would run twice, and that a \
          disabled VM stays off. A decision about this VM has failed that check, which is a bug in Belay. Belay has discarded the \

@@ -57,7 +57,7 @@ const NAMES: &str = "
     service-unprotected services-locked snapshots-refused state-lost status-program-fails stopped-vm-runs storage-hangs
     storage-needs-host store-not-writable store-too-new tap-loose too-few-daemons unit-inactive vm-breaks-rule vm-down vm-files-on-one-host
     vm-frozen-by-belay vm-keeps-crashing vm-left-cluster vm-not-stopped vm-ran-twice vm-renamed vm-runs-twice vm-unprotected
-    vms-conflict witness-fails";
+    vms-conflict witness-fails witness-refuses";
 
 #[test]
 fn no_name_changes_and_none_is_there_twice() {

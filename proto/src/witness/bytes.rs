@@ -6,7 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 
 /// Identifies a witness.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct WitnessId(pub [u8; 16]);
 

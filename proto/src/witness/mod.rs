@@ -6,6 +6,7 @@
 mod bytes;
 pub mod hand_over;
 pub mod service;
+pub mod vote;
 
 use crate::{Index, NodeId, Timestamp};
 pub use bytes::{Key, NotHex, WitnessId};
@@ -134,6 +135,9 @@ pub struct WitnessStatus {
     pub automatic: bool,
     /// Whether hosts have seen each other's heartbeats there.
     pub shared: bool,
+    /// Whether it breaks the tie between two halves of the cluster.
+    #[serde(default)]
+    pub votes: bool,
     /// The online hosts that write to it.
     pub writers: Vec<String>,
     /// Why other online hosts do not, as one sentence for each cause.

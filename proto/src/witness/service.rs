@@ -4,6 +4,7 @@
 //! stopped, as the VMs do. It decides nothing: `belayd` says what to use, and judges what was read.
 
 use super::hand_over::Message;
+use super::vote::{Call, Place, Records};
 use super::{Fault, Key, Slots, Witness, WitnessId};
 use crate::{NodeId, Span};
 use serde::{Deserialize, Serialize};
@@ -34,6 +35,9 @@ pub struct Setup {
     pub token: Span,
     /// False while the host is drained. It then keeps no file open, so that the storage can be unmounted.
     pub writes: bool,
+    /// Where this host claims the witness's vote. The service only saves this, for `belay witness take-over`.
+    #[serde(default)]
+    pub vote: Option<Place>,
 }
 
 /// How often the service reads.
@@ -75,6 +79,15 @@ pub enum Order {
     Read(Pace),
     /// Put this into the heartbeats, for as long as the connection lasts.
     Say(Message),
+    /// Access the ballots and claims, after all earlier orders of this kind, and answer with [`News::Vote`].
+    Vote {
+        /// The answer repeats it.
+        id: u64,
+        /// Where. A host without quorum has no current [`Setup`].
+        place: Box<Place>,
+        /// What to do.
+        call: Call,
+    },
     /// Answer with [`News::Key`].
     MakeKey,
     /// Create a witness on the shared file system that has the most disks, and answer with [`News::Created`]. Do
@@ -125,6 +138,13 @@ pub enum News {
     ReadFailed(WitnessId, Fault),
     /// Opening or writing a witness has failed.
     WriteFailed(WitnessId, Fault),
+    /// The answer to [`Order::Vote`].
+    Vote {
+        /// The order's id.
+        id: u64,
+        /// What was read, which is nothing after a write.
+        result: Result<Records, Fault>,
+    },
     /// A new random key.
     Key(Key),
     /// A new witness, which nobody uses yet.

@@ -136,6 +136,7 @@ impl Fed {
                     | Action::PowerOff
                     | Action::StopAlone(_)
                     | Action::RefuseIncomingMigrations
+                    | Action::VoteInRing(_)
                     | Action::Log(..) => {}
                 }
             }

@@ -4,6 +4,6 @@ pub(crate) fn read(bytes: &[u8]) {
     // Inputs are short, so repeat them until they fill the header and the first heartbeats.
     let filled: Vec<u8> = bytes.iter().cycle().take(4 * 4096).copied().collect();
     for witness in [bytes, &filled] {
-        assert_eq!(belay_cli::fuzzing::heartbeats_in(witness), 0, "a heartbeat was accepted without the key");
+        assert_eq!(belay_cli::fuzzing::witness_records_in(witness), 0, "a record was accepted without the key");
     }
 }

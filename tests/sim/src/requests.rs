@@ -46,7 +46,7 @@ impl Sim {
     ///
     /// The confirmation is the administrator's responsibility. But if Belay still sees the host in the ring or on the
     /// witness, it must refuse, so nothing is excused.
-    fn believe_administrator(&mut self, through: NodeId, node: NodeId, storage_cut_off: bool) {
+    pub(crate) fn believe_administrator(&mut self, through: NodeId, node: NodeId, storage_cut_off: bool) {
         if self.hosts.get(&node).is_some_and(|h| h.powered) {
             if !storage_cut_off && self.sees_in_ring(through, node) || self.writes_heartbeats(node) {
                 return;

@@ -163,6 +163,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     let mut rng = Rng::new(seed);
     let mut shape = ClusterSpec::draw(&mut rng, options.hosts);
     shape.vms.truncate(options.cut.vms.unwrap_or(usize::MAX).max(1));
+    shape.tie_breaker =
+        extras.contains(&Extra::TieBreaker) && has_witness(seed, options) && shape.hosts.is_multiple_of(2);
+    shape.two_node &= !shape.tie_breaker;
     if options.long_queues {
         let rules = shape.placement.trim().strip_prefix("<placement>").unwrap_or("</placement>");
         shape.placement = format!("    <placement max_starts=\"1\" max_migrations=\"1\">{rules}\n");

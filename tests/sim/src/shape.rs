@@ -98,6 +98,8 @@ pub struct ClusterSpec {
     pub quorum_device: bool,
     /// Whether the hosts write heartbeats to a witness.
     pub witness: bool,
+    /// The witness has a vote.
+    pub tie_breaker: bool,
     /// The hosts without a fence method.
     pub unfenceable: Vec<u32>,
     /// Fabric fencing: a switch cuts hosts off from their storage, and no device powers them off.
@@ -145,6 +147,7 @@ impl ClusterSpec {
             two_node: hosts == 2,
             quorum_device: false,
             witness: false,
+            tie_breaker: false,
             unfenceable: Vec::new(),
             fabric_fencing: false,
             onboard_bmcs: Vec::new(),
@@ -209,7 +212,8 @@ impl ClusterSpec {
             text.push_str("  <qdevice host=\"arbiter\"/>\n");
         }
         if self.witness {
-            let _ = writeln!(text, "  <witness{}/>", crate::world::witness::ATTRIBUTES);
+            let vote = if self.tie_breaker { " vote=\"1\"" } else { "" };
+            let _ = writeln!(text, "  <witness{}{vote}/>", crate::world::witness::ATTRIBUTES);
         }
         if !self.fence_daemon.is_empty() {
             let _ = writeln!(text, "  <fence_daemon{}/>", self.fence_daemon);

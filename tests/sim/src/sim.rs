@@ -102,6 +102,8 @@ pub(crate) enum WorldEvent {
     /// A watchdog's timeout has passed since the feeding with this number. Ignored if it has been fed again.
     NotFed(NodeId, u64),
     HeartbeatLands(Box<Record>),
+    /// A ballot or claim that this host was writing when it lost power reaches the storage.
+    VoteLands(NodeId),
     /// The witness fails, or works again.
     WitnessFails(Option<WitnessFault>),
     Thaw(NodeId),

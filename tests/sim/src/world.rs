@@ -23,6 +23,7 @@ pub(crate) mod resources;
 pub(crate) mod ring;
 pub(crate) mod storage;
 pub(crate) mod storage_faults;
+pub(crate) mod tie_breaker;
 pub(crate) mod virsh_migration;
 pub(crate) mod vm_executor;
 pub(crate) mod watchdog;

@@ -20,7 +20,14 @@ pub(super) fn devices<'a>(
     for resource in cib.all("primitive").filter(|resource| cib.is_stonith(*resource)) {
         let (name, agent) = (id(resource), cib.agent(resource));
         if !agent.starts_with("fence_") || KnownAgent::named(agent).replaced_by_watchdog {
-            losses.resources.push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}"));
+            let instead = if agent.ends_with("sbd") {
+                ". To replace sbd, run this after the import: belay witness init --vote --watchdog PATH"
+            } else {
+                ""
+            };
+            losses
+                .resources
+                .push(format!("{name}: Belay needs a fence agent or the host's watchdog, and not {agent}{instead}"));
             continue;
         }
         if cib.meta_attributes(resource).get("provides") == Some(&"unfencing") {

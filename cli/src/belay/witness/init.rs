@@ -1,7 +1,7 @@
 //! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
 
 use super::settings::edits;
-use super::status;
+use super::{status, vote};
 use crate::shared::client::describe;
 use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
 use crate::shared::config::versions::protocol_in_force;
@@ -12,7 +12,7 @@ use crate::shared::witness::file::is_device;
 use crate::shared::witness::layout::BYTES;
 use crate::shared::witness::{storage, watch};
 use belay_config::Cluster;
-use belay_config::model::WitnessUse;
+use belay_config::model::{WatchdogUse, WitnessUse};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::Status;
 use belay_proto::text::word;
@@ -35,7 +35,19 @@ fn refusal(path: &str, why: impl Display) -> Failure {
     Failure::of(format!("{path} cannot be a witness: {why}"))
 }
 
-pub(super) fn run(socket: &Path, path: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    pub(super) vote: bool,
+    pub(super) watchdog: bool,
+}
+
+pub(super) fn run(
+    socket: &Path,
+    path: &Path,
+    options: Options,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<u8, Failure> {
     if !nix::unistd::geteuid().is_root() {
         return Err(Failure::of("only root can do this; try sudo"));
     }
@@ -43,17 +55,46 @@ pub(super) fn run(socket: &Path, path: &Path, approval: Approval, console: &mut 
     check_cluster(socket, &status)?;
     let active = ActiveConfig::ask(socket)?;
     let path = resolve(path)?;
-    let works = |id| status.witnesses.iter().any(|it| it.id == id && it.shared && !it.writers.is_empty());
-    let present = active.cluster.witness.configured.clone();
-    if present.as_ref().is_some_and(|it| it.path == path && works(it.id)) {
-        console.set_json_fields(json!({ "changed": false }));
-        return console.print_plain(&format!("{path} is the witness already.\n")).map(|()| 0);
+    let cluster = &active.cluster;
+    if options.vote {
+        vote::check_sum_of_votes(cluster)?;
     }
-    let device = if is_device(&path) {
-        Some(check_device(&path, &active.cluster, console)?)
+    if options.vote || cluster.voting_witness().is_some() {
+        vote::check(cluster, &status, &path)?;
+    }
+    let lacks_watchdog = options.watchdog && cluster.fence_daemon.watchdog != WatchdogUse::Always;
+    let gets_vote = options.vote && (cluster.tie_breaker().is_none() || lacks_watchdog);
+    let works = |id| status.witnesses.iter().any(|it| it.id == id && it.shared && !it.writers.is_empty());
+    if !cluster.witness.configured.as_ref().is_some_and(|it| it.path == path && works(it.id)) {
+        let exit_status = create(socket, &path, cluster, approval, console)?;
+        if exit_status != 0 || approval.dry_run || !gets_vote {
+            return Ok(exit_status);
+        }
     } else {
-        check_directory(&path, &active.cluster).map(|()| None)?
+        console.print_plain(&format!("{path} is the witness already.\n"))?;
+        let is_declined = gets_vote && !approval.dry_run && declines(approval.yes, "Give it a vote?", console)?;
+        console.set_json_fields(json!({ "changed": gets_vote && !is_declined }));
+        if !gets_vote || approval.dry_run || is_declined {
+            return Ok(u8::from(is_declined));
+        }
+    }
+    // The vote comes only now that all hosts are known to reach the witness.
+    vote::turn_on(socket, options.watchdog, console)
+}
+
+fn create(
+    socket: &Path,
+    path: &str,
+    cluster: &Cluster,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let device = if is_device(path) {
+        Some(check_device(path, cluster, console)?)
+    } else {
+        check_directory(path, cluster).map(|()| None)?
     };
+    let present = cluster.witness.configured.as_ref();
     let replaces = present.map(|it| format!(" It replaces {}.", it.path)).unwrap_or_default();
     console.print_plain(&format!("{path} can be a witness, to which all hosts write their heartbeats.{replaces}\n"))?;
     console.set_json_fields(json!({ "changed": true }));
@@ -69,15 +110,15 @@ pub(super) fn run(socket: &Path, path: &Path, approval: Approval, console: &mut 
     let id = match device {
         // Another host may have begun to use the device while the question was open.
         Some((device, found)) if !approval.yes && device.content().ok().as_ref() != Some(&found) => {
-            return Err(refusal(&path, "its content has just changed, and nothing was written"));
+            return Err(refusal(path, "its content has just changed, and nothing was written"));
         }
         Some((device, _)) => device.format(),
-        None => create::in_directory(Path::new(&path)),
+        None => create::in_directory(Path::new(path)),
     };
-    let id = id.map_err(|error| Failure::of_file("write to", Path::new(&path), &error))?;
-    let change = ActiveConfig::ask(socket)?.edited(&edits(&[("path", &path), ("id", &id.to_string())]))?;
+    let id = id.map_err(|error| Failure::of_file("write to", Path::new(path), &error))?;
+    let change = ActiveConfig::ask(socket)?.edited(&edits(&[("path", path), ("id", &id.to_string())]))?;
     apply_change_quietly(socket, change, console)?;
-    if active.cluster.witness.usage == WitnessUse::Never {
+    if cluster.witness.usage == WitnessUse::Never {
         return console.print("Heartbeats are turned off. To use the witness, run: belay witness enable\n").map(|()| 0);
     }
     wait_until_used(socket, id, console)
@@ -149,6 +190,10 @@ fn check_device(path: &str, cluster: &Cluster, console: &mut Console) -> Result<
             ),
         )),
         Content::NewerWitness => Err(refusal(path, "it is the witness of a newer version of Belay")),
+        // Its ballots or claims are damaged, although heartbeats may still work.
+        Content::Witness(id) if cluster.witness.configured.as_ref().is_some_and(|own| own.id == id) => {
+            Ok((device, Content::Witness(id)))
+        }
         Content::Witness(id) => {
             let former = Witness { id, path: path.to_owned(), mount: None };
             match watch::changes(&[former], None, watch::duration(cluster.totem.token_ms)).pop() {

@@ -1,9 +1,34 @@
-//! Changes of `<witness>` in `cluster.conf`.
+//! Changes of `<witness>` in `cluster.conf`, and of the settings that its vote replaces.
 
 use crate::shared::config::edits::set;
+use belay_config::Cluster;
 use belay_config::edit::{Edit, Subject};
+
+fn of(subject: &Subject, attributes: &[(&str, &str)]) -> Vec<Edit> {
+    set(subject, attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+}
 
 /// Sets attributes of `<witness>`. An empty value removes one.
 pub(super) fn edits(attributes: &[(&str, &str)]) -> Vec<Edit> {
-    set(&Subject::Witness, attributes.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+    of(&Subject::Witness, attributes)
+}
+
+pub(super) fn give_vote(cluster: &Cluster, arms_watchdogs: bool) -> Vec<Edit> {
+    let mut all = edits(&[("vote", "1")]);
+    if cluster.two_node || cluster.expected_votes.is_some() {
+        all.extend(of(&Subject::Cman, &[("two_node", ""), ("expected_votes", "")]));
+    }
+    if arms_watchdogs {
+        all.extend(of(&Subject::FenceDaemon, &[("watchdog", "always"), ("watchdog_timeout", "")]));
+    }
+    all
+}
+
+/// Without the vote, a pair needs `two_node` again to survive the loss of a host.
+pub(super) fn take_vote(cluster: &Cluster) -> Vec<Edit> {
+    let mut all = if cluster.witness.vote { edits(&[("vote", "")]) } else { Vec::new() };
+    if cluster.tie_breaker().is_some() && cluster.nodes.values().map(|node| node.votes).eq([1, 1]) {
+        all.extend(of(&Subject::Cman, &[("two_node", "1"), ("expected_votes", "1")]));
+    }
+    all
 }

@@ -34,7 +34,12 @@ pub(super) fn text(status: &Status) -> String {
     }
     let mut lines = Vec::new();
     for witness in &status.witnesses {
-        lines.push(format!("{}{}", witness.path, if witness.automatic { " (automatic)" } else { "" }));
+        let kind = match (witness.automatic, witness.votes) {
+            (true, _) => " (automatic)",
+            (_, true) => " (tie-breaker)",
+            _ => "",
+        };
+        lines.push(format!("{}{kind}", witness.path));
         if !witness.writers.is_empty() {
             let unshared = if witness.shared { "" } else { ", but no host has seen that of another yet" };
             lines.push(format!("  heartbeats from {}{unshared}", witness.writers.join(", ")));

@@ -51,8 +51,11 @@ pub(crate) fn explanation(cluster: &Cluster) -> String {
          reboot, ALL hosts reset themselves with their VMs. A second link or a bond across\n\
          two switches prevents that, and so does belay disarm before planned work."
     };
-    let later =
-        if cluster.nodes.len() < 3 { "The watchdog is armed only once the cluster has three hosts.\n" } else { "" };
+    let later = if cluster.nodes.len() < 3 && cluster.tie_breaker().is_none() {
+        "The watchdog is armed only once the cluster has three hosts or a tie-breaker.\n"
+    } else {
+        ""
+    };
     format!(
         "If a host loses power, so does its BMC. Nothing confirms that the host is off,\n\
          and its VMs stay down. The watchdog covers that case: a host that is cut off from\n\

@@ -13,7 +13,11 @@ pub(crate) fn add_node(cluster: &Cluster, name: String, methods: Vec<Method>, se
     let subject = Subject::Node(name.clone());
     let node = Node { id, name, votes: 1, methods, ..Node::default() };
     let pair = cluster.nodes.len() == 1 && !settings.iter().any(|(name, _)| name == "votes");
-    let quorum = quorum_edits(cluster, pair);
+    let mut quorum = quorum_edits(cluster, pair);
+    // The new host is not a member yet, so the first one would lose its quorum without `two_node`.
+    if pair && cluster.witness.vote {
+        quorum.push(Edit::Set { subject: Subject::Witness, attribute: "vote".to_owned(), value: None });
+    }
     std::iter::once(Edit::AddNode(node)).chain(set(&subject, settings)).chain(quorum).collect()
 }
 
@@ -34,7 +38,7 @@ pub(crate) fn remove_node(cluster: &Cluster, name: String) -> Vec<Edit> {
     let removed = cluster.node_named(&name).map(|node| node.id);
     let others = cluster.nodes.values().filter(|node| Some(node.id) != removed);
     let pair = removed.is_some() && others.map(|node| node.votes).collect::<Vec<_>>() == [1, 1];
-    let quorum = quorum_edits(cluster, pair);
+    let quorum = quorum_edits(cluster, pair && cluster.voting_witness().is_none());
     std::iter::once(Edit::RemoveNode(name)).chain(quorum).collect()
 }
 

@@ -9,7 +9,7 @@ pub(crate) fn sentences(cluster: &Cluster) -> String {
     votes.sort_unstable();
     let hosts = votes.len();
     // Assume the worst case, in which the hosts with the most votes fail first.
-    let keeps_quorum = |down: &usize| votes.iter().take(hosts - *down).sum::<u32>() >= cluster.quorum();
+    let keeps_quorum = |down: &usize| votes.iter().take(hosts - *down).sum::<u32>() >= cluster.votes_to_go_on();
     let may_fail = (1..hosts).take_while(keeps_quorum).count();
     let lost = match (hosts, may_fail) {
         (1, _) => {
@@ -19,7 +19,7 @@ pub(crate) fn sentences(cluster: &Cluster) -> String {
         }
         (2, 1) => {
             let pair = "This cluster of 2 hosts survives the loss of one host.";
-            return if cluster.qdevice.is_some() {
+            return if cluster.qdevice.is_some() || cluster.tie_breaker().is_some() {
                 pair.to_owned()
             } else {
                 format!("{pair} {}", partition_sentence(cluster))
@@ -29,7 +29,7 @@ pub(crate) fn sentences(cluster: &Cluster) -> String {
         (_, 1) => "one host".to_owned(),
         _ => format!("{may_fail} hosts"),
     };
-    let more = if hosts.is_multiple_of(2) && votes.first() == votes.last() {
+    let more = if hosts.is_multiple_of(2) && votes.first() == votes.last() && cluster.tie_breaker().is_none() {
         format!(" With one more host, it would survive the loss of {}.", may_fail + 1)
     } else {
         String::new()
@@ -45,7 +45,10 @@ fn partition_sentence(cluster: &Cluster) -> String {
         // There is a fence race, which a `delay` on a fence device may bias.
         Survivor::None => "the one whose fencing succeeds first",
     };
-    format!("If the network between the hosts fails, {survivor} fences the other. A third host avoids that.")
+    format!(
+        "If the network between the hosts fails, {survivor} fences the other. A third host avoids that, and so does a \
+         tie-breaker on shared storage: belay witness init --vote PATH"
+    )
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Makes a new witness in a shared directory or on a block device, without overwriting any data.
 
 use super::file::{FOLDER, open_direct, path_of, read_at, real_directory, with_access_to, write_at};
-use super::layout::{self, BLOCK, BYTES, Header};
+use super::layout::{self, BLOCK, Header};
 use crate::shared::random;
 use belay_proto::witness::{Witness, WitnessId};
 use nix::libc::O_EXCL;
@@ -16,7 +16,7 @@ const CHUNK: usize = 4 << 20;
 /// Allocates all blocks, so that heartbeats need no free space later. The header comes last, so that an interrupted
 /// attempt leaves no witness.
 fn format(file: &File, id: WitnessId) -> io::Result<()> {
-    write_at(file, BLOCK, &vec![0; BYTES - BLOCK])?;
+    write_at(file, BLOCK, &layout::body(id))?;
     write_at(file, 0, &layout::header(id))?;
     file.sync_all()
 }
@@ -86,8 +86,8 @@ impl Device {
             let mut chunk =
                 read_at(&self.file, offset, usize::try_from(self.bytes - offset).unwrap_or(CHUNK).min(CHUNK))?;
             // Some file systems leave the first sector alone, so a header does not show that the rest is a witness too.
-            if offset == 0 && found != Content::Nothing {
-                layout::erase_records(&mut chunk);
+            if found != Content::Nothing {
+                layout::erase_records(&mut chunk, usize::try_from(offset).unwrap_or(usize::MAX));
             }
             if chunk != vec![0; chunk.len()] {
                 return Ok(Content::Data(offset + chunk.iter().take_while(|byte| **byte == 0).count() as u64));
@@ -126,7 +126,8 @@ mod tests {
         let id = device.format().unwrap();
         assert_eq!(device.content().unwrap(), Content::Witness(id));
         assert_eq!(content_with_byte_at(4096), Content::Witness(id), "a heartbeat");
-        for offset in [1080, 2 << 20, 7 << 20] {
+        assert_eq!(content_with_byte_at(2 << 20), Content::Witness(id), "a claim");
+        for offset in [1080, (2 << 20) + 512, 7 << 20] {
             assert_eq!(content_with_byte_at(offset), Content::Data(offset));
         }
     }

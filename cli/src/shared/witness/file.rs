@@ -10,6 +10,7 @@ use super::layout::{self, BLOCK, Header};
 use crate::shared::client::describe;
 use belay_proto::witness::{Fault, Witness, WitnessId};
 use belay_system::file::as_root_or_owner;
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{O_DIRECT, O_DIRECTORY, O_DSYNC, O_NOFOLLOW, O_PATH};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -87,7 +88,7 @@ fn refresh_names(witness: &Witness) -> io::Result<()> {
 }
 
 /// Opens a file for direct I/O. Where the file system lacks that, the other hosts' heartbeats may be seen late or never,
-/// which raises an alarm and is otherwise harmless.
+/// which raises an alarm and is otherwise harmless. Ballots and claims are refused there.
 pub(super) fn open_direct(path: &Path, writes: bool, flags: i32) -> io::Result<File> {
     let open = |more| OpenOptions::new().read(true).write(writes).custom_flags(O_DSYNC | flags | more).open(path);
     open(O_DIRECT).or_else(|error| if error.kind() == ErrorKind::InvalidInput { open(0) } else { Err(error) })
@@ -143,8 +144,23 @@ impl WitnessFile {
     }
 
     pub(crate) fn write(&self, slot: u16, record: &[u8]) -> io::Result<()> {
+        self.write_block(layout::offset(slot), record)
+    }
+
+    pub(super) fn write_block(&self, offset: usize, record: &[u8]) -> io::Result<()> {
         self.read(0)?;
-        write_at(&self.file, layout::offset(slot), record)
+        write_at(&self.file, offset, record)
+    }
+
+    /// Reads the ballots and claims of the first `slots` slots.
+    pub(super) fn read_votes(&self, slots: u16) -> io::Result<Vec<u8>> {
+        let first = layout::votes_offset(0);
+        read_at(&self.file, first as u64, layout::votes_offset(slots) - first)
+    }
+
+    /// Whether reads and writes bypass this host's cache.
+    pub(super) fn is_direct(&self) -> bool {
+        fcntl(&self.file, FcntlArg::F_GETFL).is_ok_and(|flags| flags & O_DIRECT != 0)
     }
 }
 

@@ -7,17 +7,22 @@
 //! |---|---|
 //! | 0 | the header: `BELAYWIT`, the format (4 bytes), the witness's id (16) |
 //! | 1 to 256 | the heartbeat of each slot: its kind, 1 (4 bytes), the node id (4), the boot (8), the counter (8), a message |
-//! | 257 to 1280 | four blocks for each slot, reserved |
+//! | 257 to 1280 | four blocks for each slot: two copies of its ballot, and two of its claim |
 //!
 //! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1), its
 //! boot (8) and its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the
 //! term (8), the index (8) and the hash of the services (8).
 //!
-//! The last 32 bytes of a heartbeat's record are an HMAC-SHA-256 of the format, the witness's id, the slot (2 bytes)
+//! A ballot has its kind, 2 (4 bytes), the node id (4) and the term (8). A claim has the kind 3, and continues with the
+//! term (8) and the index (8) of its base, the number of its voters (4), and their node ids (4 each). Until it is first
+//! written, such a block contains `BELAYNIL` and the witness's id, so that one which was zeroed is not taken for unused.
+//!
+//! The last 32 bytes of a heartbeat, ballot or claim are an HMAC-SHA-256 of the format, the witness's id, the slot (2 bytes)
 //! and the record's other 480 bytes. So a record cannot be forged, or be copied to another slot or witness.
 
 use belay_proto::witness::hand_over::{Answer, Message, Progress, REQUESTS_MAX, Request};
 use belay_proto::witness::service::Beat;
+use belay_proto::witness::vote::{Ballot, Base, Claim, Record, Records, VOTERS_MAX};
 use belay_proto::witness::{Key, SLOTS, WitnessId};
 use belay_proto::{Index, NodeId, Term};
 use hmac::{Hmac, KeyInit, Mac};
@@ -29,7 +34,12 @@ pub(crate) const BYTES: usize = (1 + 5 * SLOTS as usize) * BLOCK;
 
 const MAGIC: &[u8; 8] = b"BELAYWIT";
 const FORMAT: u32 = 1;
+const UNUSED: &[u8; 8] = b"BELAYNIL";
 const HEARTBEAT: u32 = 1;
+const BALLOT: u32 = 2;
+const CLAIM: u32 = 3;
+/// No cluster gets this far. Hosts promise the terms that they read, and one at the end of the range would end all others.
+const TERM_MAX: Term = Term(1 << 48);
 const RECORD: usize = 512;
 const SIGNED: usize = RECORD - 32;
 const PROGRESS: [Progress; 5] =
@@ -74,9 +84,16 @@ pub(crate) fn read_header(bytes: &[u8]) -> Header {
     }
 }
 
-/// Zeroes the places of the header and the heartbeats, in bytes that were read from the beginning of a witness.
-pub(crate) fn erase_records(bytes: &mut [u8]) {
-    for block in bytes.chunks_mut(BLOCK).take(1 + usize::from(SLOTS)) {
+/// All of a new witness after its header.
+pub(crate) fn body(id: WitnessId) -> Vec<u8> {
+    let mut unused = record(&[UNUSED, &id.0]);
+    unused.resize(BLOCK, 0);
+    [vec![0; votes_offset(0) - BLOCK], unused.repeat(4 * usize::from(SLOTS))].concat()
+}
+
+/// Zeroes the places of all records, in whole blocks that were read from this position of a witness.
+pub(crate) fn erase_records(bytes: &mut [u8], offset: usize) {
+    for block in bytes.chunks_mut(BLOCK).take(BYTES.saturating_sub(offset) / BLOCK) {
         block.iter_mut().take(RECORD).for_each(|byte| *byte = 0);
     }
 }
@@ -172,6 +189,58 @@ fn parse_heartbeat(mut fields: Fields<'_>) -> Option<Slot> {
     Some(Slot::Beat(node, beat, message))
 }
 
+/// The position of a slot's ballot and claim.
+pub(crate) fn votes_offset(slot: u16) -> usize {
+    offset(SLOTS) + 4 * usize::from(slot) * BLOCK
+}
+
+/// The positions of both copies of a ballot or claim, and their content.
+pub(crate) fn vote(key: &Key, id: WitnessId, slot: u16, vote: &Record) -> ([usize; 2], Vec<u8>) {
+    let (kind, ballot, block) = match vote {
+        Record::Ballot(ballot) => (BALLOT, ballot, 0),
+        Record::Claim(claim) => (CLAIM, &claim.ballot, 2),
+    };
+    let mut record = [kind, ballot.node.0].map(u32::to_le_bytes).concat();
+    record.extend(ballot.term.0.to_le_bytes());
+    if let Record::Claim(Claim { base, voters, .. }) = vote {
+        let voters = voters.iter().take(VOTERS_MAX);
+        record.extend([base.term.0, base.index.0].map(u64::to_le_bytes).concat());
+        record.extend(u32::try_from(voters.len()).unwrap_or(0).to_le_bytes());
+        record.extend(voters.flat_map(|voter| voter.0.to_le_bytes()));
+    }
+    ([block, block + 1].map(|block| votes_offset(slot) + block * BLOCK), sign(key, id, slot, record))
+}
+
+/// Reads the ballots and claims in bytes that were read from `votes_offset(0)`. `None` if any block is invalid, because
+/// it may have held the newest record.
+pub(crate) fn read_votes(key: &Key, id: WitnessId, bytes: &[u8]) -> Option<Records> {
+    let (unused, mut records) = (record(&[UNUSED, &id.0]), Records::default());
+    for (slot, blocks) in (0..SLOTS).zip(bytes.chunks(4 * BLOCK)) {
+        for (block, kind) in [BALLOT, BALLOT, CLAIM, CLAIM].into_iter().enumerate() {
+            let record: &[u8; RECORD] = blocks.get(block * BLOCK..)?.first_chunk()?;
+            if record.as_slice() != unused {
+                records.add(parse_vote(Fields::verified(key, id, slot, record)?, kind)?);
+            }
+        }
+    }
+    Some(records)
+}
+
+fn parse_vote(mut fields: Fields<'_>, kind: u32) -> Option<Record> {
+    if fields.u32()? != kind {
+        return None;
+    }
+    let ballot = Ballot { node: NodeId(fields.u32()?), term: Term(fields.u64()?) };
+    if ballot.term > TERM_MAX {
+        return None;
+    } else if kind == BALLOT {
+        return Some(Record::Ballot(ballot));
+    }
+    let base = Base { term: Term(fields.u64()?), index: Index(fields.u64()?) };
+    let voters = (0..fields.u32()?).map(|_| fields.u32().map(NodeId)).collect::<Option<_>>()?;
+    Some(Record::Claim(Claim { ballot, voters, base }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,6 +308,53 @@ mod tests {
             assert_eq!(read_heartbeat(&KEY, ID, 2, &witness_with(2, &record[..at])), Slot::Invalid, "cut at {at}");
         }
         assert_eq!(read_heartbeat(&KEY, ID, 1, &witness_with(2, &record)), Slot::Empty);
+    }
+
+    fn claim() -> Claim {
+        let base = Base { term: Term(6), index: Index(7) };
+        Claim { ballot: Ballot { term: Term(8), node: NodeId(3) }, voters: vec![NodeId(3), NodeId(4)], base }
+    }
+
+    #[test]
+    fn the_ballots_and_claims_of_format_1_stay_as_they_are() {
+        let (offsets, record) = vote(&KEY, ID, 2, &Record::Ballot(claim().ballot));
+        assert_eq!(
+            (offsets, hex(&record[..17])),
+            ([1_085_440, 1_089_536], "0200000003000000080000000000000000".into())
+        );
+        let (offsets, record) = vote(&KEY, ID, 2, &Record::Claim(claim()));
+        let expected =
+            "03000000 03000000 0800000000000000 0600000000000000 0700000000000000 02000000 03000000 04000000";
+        assert_eq!((offsets, hex(&record[..44])), ([1_093_632, 1_097_728], expected.replace(' ', "")));
+        assert_eq!(body(ID).len() + BLOCK, BYTES);
+        assert!(body(ID)[votes_offset(255) - BLOCK..].starts_with(b"BELAYNIL0123456789abcdef\0"));
+    }
+
+    #[test]
+    fn one_copy_of_a_claim_counts_and_one_invalid_block_fails_the_read() {
+        let first = votes_offset(0);
+        let mut bytes = body(ID)[first - BLOCK..][..12 * BLOCK].to_vec();
+        assert_eq!(read_votes(&KEY, ID, &bytes), Some(Records::default()));
+        let ([_, second], record) = vote(&KEY, ID, 2, &Record::Claim(claim()));
+        bytes[second - first..][..RECORD].copy_from_slice(&record);
+        assert_eq!(read_votes(&KEY, ID, &bytes), Some(Records { ballot: None, claim: Some(claim()) }));
+        assert_eq!(read_votes(&Key([8; 32]), ID, &bytes), None);
+        for block in 0..12 {
+            // The claim itself is out of place in a block for ballots, and in another slot.
+            for content in [vec![0; RECORD]].into_iter().chain((block < 10).then(|| record.clone())) {
+                let mut damaged = bytes.clone();
+                damaged[block * BLOCK..][..RECORD].copy_from_slice(&content);
+                assert_eq!(read_votes(&KEY, ID, &damaged), None, "block {block}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_ballot_cannot_use_up_the_terms() {
+        let mut bytes = body(ID)[votes_offset(0) - BLOCK..][..4 * BLOCK].to_vec();
+        let (_, record) = vote(&KEY, ID, 0, &Record::Ballot(Ballot { term: Term(u64::MAX), node: NodeId(1) }));
+        bytes[..RECORD].copy_from_slice(&record);
+        assert_eq!(read_votes(&KEY, ID, &bytes), None);
     }
 
     #[test]

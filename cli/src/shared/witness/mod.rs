@@ -6,12 +6,14 @@
 //! * `layout.rs` is the stored format.
 //! * `file.rs` opens, reads and writes a witness, and `create.rs` makes a new one.
 //! * `storage.rs` says which storage is suitable.
+//! * `votes.rs` accesses the ballots and claims of a tie-breaker.
 //! * `watch.rs` looks for running hosts, for commands that work without the cluster.
 
 pub(crate) mod create;
 pub(crate) mod file;
 pub(crate) mod layout;
 pub(crate) mod storage;
+pub(crate) mod votes;
 pub(crate) mod watch;
 
 use super::paths::state_dir;

@@ -1,5 +1,7 @@
 //! Which storage can hold a witness. All hosts must see each other's writes there, also while one of them is dead.
 
+use super::file::{fault_of, is_device};
+use belay_proto::witness::Fault;
 use belay_system::mounts::{Mount, Mounts};
 use nix::sys::stat::{major, minor};
 use std::fs;
@@ -30,6 +32,26 @@ pub(crate) enum Unsuitable {
          POOL/belay-witness --size 8M --image-feature layering"
     )]
     ExclusiveLock,
+    #[error("it is mounted with soft, so a write that has failed may still land later. Mount it with hard")]
+    Soft,
+}
+
+/// Checks the file system of a witness before it is opened. A device needs no check here.
+pub(crate) fn check_mount(path: &str, votes: bool) -> Result<(), Fault> {
+    if is_device(path) {
+        return Ok(());
+    }
+    // Looking into the directory triggers an automounter.
+    let _ = Path::new(path).join(".").metadata();
+    let mounts = Mounts::read().map_err(|error| fault_of(&error))?;
+    match shared_mount(&mounts, Path::new(path)) {
+        Ok(mount) if votes && mount.options.iter().any(|option| ["soft", "softerr"].contains(&option.as_str())) => {
+            Err(Fault::Fails(Unsuitable::Soft.to_string()))
+        }
+        Ok(_) => Ok(()),
+        Err(Unsuitable::NotShared) => Err(Fault::NotMounted),
+        Err(why) => Err(Fault::Fails(why.to_string())),
+    }
 }
 
 /// The mount of a directory, whose path must not contain symbolic links.

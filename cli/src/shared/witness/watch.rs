@@ -99,7 +99,7 @@ pub(crate) fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete
 }
 
 /// Runs `work` on a thread for each item, and abandons those that have not finished in time.
-fn each_in_time<T: Send + 'static, R: Send + 'static>(
+pub(crate) fn each_in_time<T: Send + 'static, R: Send + 'static>(
     items: impl Iterator<Item = T>,
     limit: Duration,
     work: impl Fn(T) -> R + Copy + Send + 'static,

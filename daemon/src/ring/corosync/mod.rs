@@ -11,6 +11,7 @@
 
 mod arrivals;
 mod connection;
+mod device;
 mod pongs;
 mod stats;
 mod view_tracker;
@@ -109,6 +110,7 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
     let lost = |reason| format!("corosync is gone ({reason})");
     let mut unsent = Unsent::default();
     let mut leaving = None;
+    let mut device = device::Device::default();
     let mut timeouts_read_at = Instant::now();
     while !worker.stopping() {
         let now = Instant::now();
@@ -127,6 +129,7 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
             connection.allow_shutdown().map_err(lost)?;
         }
         let pause = send(connection, &mut unsent).map_err(lost)?;
+        device.maintain(taken.vote);
         if taken.leaving && unsent.front().is_none() && leaving.is_none() {
             connection.leave().map_err(lost)?;
             leaving = Some(now);

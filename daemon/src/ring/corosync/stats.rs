@@ -3,6 +3,7 @@
 
 use super::connection::{open_map, read_millis};
 use super::pongs;
+use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::NodeId;
 use rust_corosync::cmap;
 use rust_corosync::votequorum::{self, NodeInfoFlags};
@@ -158,7 +159,9 @@ pub fn broken_redundancy() -> Option<Broken> {
             broken.extend(links.iter().filter(|(_, works)| !works).map(|(number, _)| format!("{node} {number}")));
         }
     }
-    if cmap::get(&settings, "quorum.device.model").is_ok() && !quorum_device_votes(&settings)? {
+    // The witness votes only in a tie, and has an alarm of its own.
+    let is_other = |model| !matches!(model, cmap::Data::String(name) if name.trim_end_matches('\0') == DEVICE_MODEL);
+    if cmap::get(&settings, "quorum.device.model").is_ok_and(is_other) && !quorum_device_votes(&settings)? {
         broken.insert("quorum device".to_owned());
     }
     Some(broken)
@@ -167,12 +170,7 @@ pub fn broken_redundancy() -> Option<Broken> {
 /// Whether this host has the vote of its quorum device.
 fn quorum_device_votes(settings: &cmap::Handle) -> Option<bool> {
     let Ok(cmap::Data::UInt32(own)) = cmap::get(settings, "runtime.votequorum.this_node_id") else { return None };
-    let no_callbacks = votequorum::Callbacks {
-        quorum_notification_fn: None,
-        nodelist_notification_fn: None,
-        expectedvotes_notification_fn: None,
-    };
-    let service = votequorum::initialize(&no_callbacks).ok()?;
+    let service = super::device::connect().ok()?;
     let votes = NodeInfoFlags::VOTEQUORUM_INFO_QDEVICE_ALIVE | NodeInfoFlags::VOTEQUORUM_INFO_QDEVICE_CAST_VOTE;
     votequorum::get_info(&service, own.into()).ok().map(|info| info.flags.contains(votes))
 }

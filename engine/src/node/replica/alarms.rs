@@ -23,6 +23,7 @@ impl Replica {
             self.ring_alarm(now),
             incompatible.map(|text| self.own_alarm(AlarmKind::HostLeftOut, text)),
             self.cannot_store().map(|why| self.own_alarm(AlarmKind::StoreNotWritable, unwritten(why))),
+            self.claim_alarm(),
             self.upgrade_alarm().or_else(|| self.lost_state_alarm()).or_else(|| self.votes_alarm()),
         ];
         alarms.into_iter().flatten()
@@ -97,7 +98,11 @@ impl Replica {
     fn votes_alarm(&self) -> Option<Alarm> {
         let ring = self.synced_round()?.ring();
         let config = self.state.config()?;
-        if self.term_is_open || self.ring.quorum_of(ring) != Some(true) || self.members_suffice(None) {
+        if self.term_is_open
+            || self.ring.quorum_of(ring) != Some(true)
+            || self.members_suffice(None)
+            || self.half().is_some()
+        {
             return None;
         }
         let voter_sets = self.state.voter_sets();

@@ -7,7 +7,7 @@
 //! therefore also never passes the last entry that some member reports as on disk.
 
 use crate::mutant::{self, Mutant};
-use crate::state::VoterSet;
+use crate::state::{Half, VoterSet};
 use belay_proto::{Index, NodeId};
 use std::collections::BTreeMap;
 
@@ -73,8 +73,8 @@ impl Commit {
     /// `View` is entry 5, the commit index becomes 7. If it is entry 8, nothing is committed yet. This is Raft's rule
     /// for entries of earlier terms: until a majority has stored the `View`, an absent host with a state of an
     /// intermediate term could still win a round, and overwrite them.
-    pub(super) fn advance_commit_index(&mut self, voter_sets: &[VoterSet]) {
-        let stored = voter_sets.iter().map(|voter_set| voter_set.quorum_index(&self.acked)).min();
+    pub(super) fn advance_commit_index(&mut self, voter_sets: &[VoterSet], won: Option<&Half>) {
+        let stored = voter_sets.iter().map(|voter_set| voter_set.quorum_index(&self.acked, won)).min();
         let index = stored.or_else(|| self.acked.values().copied().min()).unwrap_or_default().min(self.on_disk);
         if index >= self.opened || mutant::is(Mutant::FormerTermCounts) {
             self.committed = self.committed.max(index);
@@ -107,7 +107,7 @@ mod tests {
     fn an_entry_counts_when_members_with_enough_votes_have_it() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         commit.term_opened(Index(5));
-        commit.advance_commit_index(&[three()]);
+        commit.advance_commit_index(&[three()], None);
         assert_eq!(commit.committed, Index(7));
     }
 
@@ -115,10 +115,10 @@ mod tests {
     fn entries_before_the_term_count_only_together_with_its_view() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         commit.term_opened(Index(8));
-        commit.advance_commit_index(&[three()]);
+        commit.advance_commit_index(&[three()], None);
         assert_eq!(commit.committed, Index(0));
         commit.acked.insert(NodeId(3), Index(8));
-        commit.advance_commit_index(&[three()]);
+        commit.advance_commit_index(&[three()], None);
         assert_eq!(commit.committed, Index(8));
     }
 
@@ -126,16 +126,16 @@ mod tests {
     fn while_votes_change_an_entry_needs_both_majorities() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
         let node1_decides = voter_set("", &[(1, 3), (2, 1), (3, 1)]);
-        commit.advance_commit_index(&[node1_decides.clone(), three()]);
+        commit.advance_commit_index(&[node1_decides.clone(), three()], None);
         assert_eq!(commit.committed, Index(7));
-        commit.advance_commit_index(&[node1_decides]);
+        commit.advance_commit_index(&[node1_decides], None);
         assert_eq!(commit.committed, Index(9));
     }
 
     #[test]
     fn nothing_of_a_history_that_was_taken_over_is_committed() {
         let mut commit = commit(&[(1, 9), (2, 7), (3, 0)]);
-        commit.advance_commit_index(&[three()]);
+        commit.advance_commit_index(&[three()], None);
         assert_eq!(commit.committed, Index(7));
         commit.snapshot_installed();
         assert_eq!(commit.committed, Index(0));
@@ -145,17 +145,17 @@ mod tests {
     fn with_two_nodes_both_must_have_an_entry_while_both_are_present() {
         let two = voter_set(r#"<cman two_node="1" expected_votes="1"/>"#, &[(1, 1), (2, 1)]);
         let mut both = commit(&[(1, 9), (2, 4)]);
-        both.advance_commit_index(std::slice::from_ref(&two));
+        both.advance_commit_index(std::slice::from_ref(&two), None);
         assert_eq!(both.committed, Index(4));
         let mut alone = commit(&[(1, 9)]);
-        alone.advance_commit_index(&[two]);
+        alone.advance_commit_index(&[two], None);
         assert_eq!(alone.committed, Index(9));
     }
 
     #[test]
     fn a_member_without_votes_does_not_help() {
         let mut with_guest = commit(&[(1, 9), (2, 0), (9, 9)]);
-        with_guest.advance_commit_index(&[three()]);
+        with_guest.advance_commit_index(&[three()], None);
         assert_eq!(with_guest.committed, Index(0));
     }
 }

@@ -12,7 +12,9 @@
 use crate::mutant::{self, Mutant};
 use crate::node::{Action, HEARTBEAT_MS, HistoryGeneration, Now, Step};
 use crate::state::State;
+use belay_proto::witness::vote::Base;
 use belay_proto::{Index, Term};
+use std::collections::VecDeque;
 
 /// The interval at which the store is written even if there is nothing new.
 const PROBE_MS: u64 = 5000;
@@ -27,6 +29,10 @@ pub(super) struct Disk {
     history: HistoryGeneration,
     /// The last entry of the current history that is in the store.
     stored: Index,
+    /// The last entry in the store, of whichever history.
+    base: Base,
+    /// The snapshots and `View`s that are on their way to the store, each of which changes the term of `base`.
+    unwritten_terms: VecDeque<(HistoryGeneration, Base)>,
     /// A snapshot was installed in memory, and has not been handed to the store yet.
     unsaved: bool,
     /// The highest term that this host has promised. `promise_stored` is the highest one that has reached the disk.
@@ -45,10 +51,13 @@ pub(super) struct Disk {
 }
 
 impl Disk {
+    /// `promised` is the term of the stored state.
     pub(super) fn new(now: Now, stored: Index, promised: Term) -> Self {
         Self {
             history: HistoryGeneration::default(),
             stored,
+            base: Base { term: promised, index: stored },
+            unwritten_terms: VecDeque::new(),
             unsaved: false,
             promised,
             promise_stored: promised,
@@ -66,6 +75,13 @@ impl Disk {
 
     /// The store has written all entries up to `index`. The state has those up to `applied`.
     pub(super) fn persisted(&mut self, history: HistoryGeneration, index: Index, applied: Index) {
+        while let Some(&(_, first)) =
+            self.unwritten_terms.front().filter(|(of, it)| (*of, it.index) <= (history, index))
+        {
+            self.base = first;
+            self.unwritten_terms.pop_front();
+        }
+        self.base.index = self.base.index.max(index);
         // A write that was queued before a snapshot was installed may complete after it. Its index refers to the
         // replaced history, and says nothing about the current one.
         let is_current_history = history == self.history || mutant::is(Mutant::LateAckOfOtherHistory);
@@ -98,8 +114,22 @@ impl Disk {
         if std::mem::take(&mut self.unsaved) {
             let (index, term, json) = (state.index(), state.term(), state.snapshot());
             let events = state.recent_events().collect();
+            self.term_begins(state);
             step.push(Action::PersistSnapshot { history: self.history, index, term, json, events });
         }
+    }
+
+    /// The last entry of this state is on its way to the store, and may have another term than the one before it.
+    pub(super) fn term_begins(&mut self, state: &State) {
+        self.unwritten_terms.push_back((self.history, Base { term: state.term(), index: state.index() }));
+    }
+
+    /// What this host has on disk, if it may take part in a claim of this term.
+    ///
+    /// Nothing in memory counts. A half that cannot store anything would commit nothing, and its claim would only keep
+    /// the other half from going on.
+    pub(super) fn base_for(&self, term: Term) -> Option<Base> {
+        (term <= self.promise_stored && self.in_memory.is_none() && self.trouble.is_none()).then_some(self.base)
     }
 
     pub(super) fn promised(&self) -> Term {

@@ -102,6 +102,8 @@ impl Replica {
             RingMessage::Quorate { round, term, time, after_outage } => {
                 self.vote_arrived(step, from, (round, term), (time, after_outage), observer)
             }
+            RingMessage::ReadyToClaim { round, term, stored } => self.ready_to_claim(from, (round, term), stored),
+            RingMessage::ClaimWon { round, term } => self.claim_won(step, round, term),
             RingMessage::QuorumLost { round } => self.quorum_lost(step, round),
             RingMessage::Entry(entry) => self.entry(step, from, &entry, observer),
             RingMessage::EntryPart { round, part, parts, data } => {

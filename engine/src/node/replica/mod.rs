@@ -96,6 +96,11 @@
 //! when they meet again, its state wins, whatever the terms are. What the losing host committed alone is lost, even if
 //! a client got an answer (`docs/two-hosts.md`).
 //!
+//! # The tie-breaker (`claim`)
+//!
+//! If a witness has a vote, a round with exactly half of the votes can open a term too, after it has won a claim on the
+//! shared storage. It then commits only what all its voters have stored. Both guarantees above still hold.
+//!
 //! # Differences from Raft
 //!
 //! | | Raft | Belay |
@@ -110,11 +115,12 @@
 //!
 //! # Layout
 //!
-//! Only `sync`, `term`, `entries` and `persist` change a `Replica`. Most other modules define one of its parts, with
+//! Only `sync`, `term`, `claim`, `entries` and `persist` change a `Replica`. Most other modules define one of its parts, with
 //! private fields. This file has the read-only queries that the tasks use.
 
 mod alarms;
 mod cached;
+mod claim;
 mod clock;
 mod commit;
 mod disk;
@@ -172,6 +178,10 @@ pub(super) struct Replica {
     /// After this host has installed a snapshot from a diverged history: the last round in which it was quorate in its
     /// own. It reports that round in each `Hello` until a `View` has recorded the divergence.
     lost_round: Option<RoundId>,
+    /// The id of the last call about ballots and claims.
+    last_call: u64,
+    /// Corosync has been given the witness's vote, and no majority has opened a term since.
+    has_voted_in_ring: bool,
 }
 
 /// Is notified of each change of the state as it happens.
@@ -202,6 +212,8 @@ impl Replica {
             proposals: Proposals::default(),
             unreadable: Unreadable::default(),
             lost_round: None,
+            last_call: 0,
+            has_voted_in_ring: false,
             state: CachedState::new(state),
         }
     }

@@ -55,7 +55,7 @@ impl Replica {
     /// entry needs both hosts there, so one bad disk would stall the cluster.
     fn may_go_on_without_disk(&self) -> bool {
         let context = self.state.overview().context;
-        context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk)
+        context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk) && !self.state.has_tie_breaker()
     }
 
     /// The store is now marked as incomplete. That makes a promise in memory sufficient, so this host may be able to
@@ -106,7 +106,8 @@ impl Replica {
         }
         // Most of these messages are heartbeats, with nothing new.
         if self.commit.may_advance() {
-            self.commit.advance_commit_index(&self.voter_sets());
+            let (voter_sets, won) = (self.voter_sets(), self.won().cloned());
+            self.commit.advance_commit_index(&voter_sets, won.as_ref());
         }
         self.proposals.committed(self.commit.committed());
     }

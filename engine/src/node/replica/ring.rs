@@ -6,6 +6,8 @@ use belay_proto::ring::{RingId, RoundId};
 /// A shorter loss of quorum is not an outage, because corosync can pass through a smaller ring while it removes a dead
 /// host.
 const OUTAGE_MIN_MS: u64 = 500;
+/// The same for a half, which has no quorum until it has won its claim.
+const OUTAGE_OF_HALF_MIN_MS: u64 = 5000;
 
 #[derive(Debug)]
 pub(super) struct Ring {
@@ -17,13 +19,13 @@ pub(super) struct Ring {
     rounds_opened: u64,
     /// Since when the quorum service has been reporting no quorum.
     inquorate_ms: Option<u64>,
-    /// Whether quorum has been lost for at least `OUTAGE_MIN_MS`, and regained, since this host last opened a term.
-    had_outage: bool,
+    /// The longest time for which quorum has been lost, and then regained, since this host last opened a term.
+    outage_ms: u64,
 }
 
 impl Ring {
     pub(super) fn new(now: Now) -> Self {
-        Self { quorum: None, heard_ms: now.mono_ms, rounds_opened: 0, inquorate_ms: None, had_outage: false }
+        Self { quorum: None, heard_ms: now.mono_ms, rounds_opened: 0, inquorate_ms: None, outage_ms: 0 }
     }
 
     pub(super) fn delivered(&mut self, now: Now) {
@@ -37,18 +39,18 @@ impl Ring {
     pub(super) fn quorum_reported(&mut self, now: Now, ring: RingId, quorate: bool) {
         self.quorum = Some((ring, quorate));
         if quorate {
-            self.had_outage |= self.inquorate_ms.take().is_some_and(|since| now.ms_since(since) >= OUTAGE_MIN_MS);
+            self.outage_ms = self.outage_ms.max(self.inquorate_ms.take().map_or(0, |since| now.ms_since(since)));
         } else {
             self.inquorate_ms.get_or_insert(now.mono_ms);
         }
     }
 
-    pub(super) fn had_outage(&self) -> bool {
-        self.had_outage
+    pub(super) fn had_outage(&self, is_half: bool) -> bool {
+        self.outage_ms >= if is_half { OUTAGE_OF_HALF_MIN_MS } else { OUTAGE_MIN_MS }
     }
 
     pub(super) fn forget_outage(&mut self) {
-        self.had_outage = false;
+        self.outage_ms = 0;
     }
 
     pub(super) fn forget_quorum(&mut self) {

@@ -67,7 +67,7 @@ impl Round {
         self.ring
     }
 
-    pub(super) fn hosts(&self) -> &[NodeId] {
+    pub(crate) fn hosts(&self) -> &[NodeId] {
         &self.hosts
     }
 
@@ -108,6 +108,11 @@ impl Round {
 
     pub(crate) fn is_silent(&self, now: Now, node: NodeId) -> bool {
         self.heard.get(&node).is_none_or(|at| now.ms_since(*at) > SILENT_AFTER_MS)
+    }
+
+    /// By how much the last message of a member is older than that of this host, which is not the ring's fault.
+    pub(super) fn lag_ms(&self, node: NodeId, me: NodeId) -> u64 {
+        self.heard.get(&me).zip(self.heard.get(&node)).map_or(0, |(own, its)| own.saturating_sub(*its))
     }
 
     /// Records a `Hello`, unless it belongs to another round. Returns whether all members have now answered.

@@ -70,6 +70,7 @@ mod tests {
             progress: Progress { term: Term(1), index: Index(1), hash: 0 },
             quorate_round: None,
             promised: Term(1),
+            stalls: false,
             outlived: Some(SurvivorEvidence { life: life.parse().unwrap(), others, passed: Vec::new() }),
             protocol: Protocol::FIRST,
             software: Software::this_build(),

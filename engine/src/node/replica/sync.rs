@@ -4,6 +4,7 @@
 //! `replica/mod.rs`. Each round has a unique id, so that late answers to an earlier round are ignored.
 
 use super::cached::CachedState;
+use super::claim::Contest;
 use super::clock::Clock;
 use super::incompatible::SUPPORTS_NONE;
 use super::large::PartialEntries;
@@ -39,6 +40,7 @@ pub(super) struct Joined {
     pub(super) id: RoundId,
     pub(super) round: Round,
     pub(super) term_votes: TermVotes,
+    pub(super) contest: Contest,
     /// The snapshot that this host waits for, if it is behind.
     pub(super) incoming: Option<Incoming>,
     /// The snapshot that this host sends, if its state has won.
@@ -178,7 +180,7 @@ impl Replica {
     }
 
     /// Broadcasts a `Sync` that opens a round for all members of the ring, except those in `without`.
-    fn open_round(&mut self, step: &mut Step, without: Vec<NodeId>) {
+    pub(super) fn open_round(&mut self, step: &mut Step, without: Vec<NodeId>) {
         let Some(present) = self.stage.round() else { return };
         let round = self.ring.next_round(&self.identity);
         step.broadcast(RingMessage::Sync { round, ring: present.ring(), hosts: present.hosts().to_vec(), without });
@@ -217,6 +219,7 @@ impl Replica {
             outlived: self.state.survivor_evidence(self.me()),
             protocol: self.state.protocol(),
             software: self.unreadable.reported_software(&self.identity.software),
+            stalls: self.stalls(),
         }));
     }
 
@@ -244,6 +247,7 @@ impl Replica {
         self.stage = Stage::Joined(Joined {
             id,
             term_votes: TermVotes::of(term),
+            contest: Contest::default(),
             incoming: round.is_behind(me, best).then(|| Incoming::from(winner)),
             outgoing: sends.then(|| Outgoing::begin(step, id, &self.state)),
             partial_entries: PartialEntries::default(),

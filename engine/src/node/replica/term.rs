@@ -4,6 +4,7 @@
 //! quorum. Votes and the loss of quorum travel through the ring, so all members open and close a term at the same place
 //! in the order. `replica/mod.rs` explains why this is safe.
 
+use super::claim::Contest;
 use super::clock::Clock;
 use super::sync::{Joined, Stage};
 use super::term_votes::TermVotes;
@@ -55,14 +56,14 @@ impl Replica {
         if self.term_is_open || !self.may_vote() {
             return;
         }
-        let Stage::Joined(Joined { id, round, term_votes, .. }) = &mut self.stage else { return };
+        let Stage::Joined(Joined { id, round, term_votes, contest, .. }) = &mut self.stage else { return };
         let term = term_votes.term();
         if self.ring.quorum_of(round.ring()) == Some(true)
             && self.disk.keeps_promise(term)
             && term_votes.cast_own_vote()
         {
-            let after_outage =
-                self.ring.had_outage() && self.state.protocol().has(FeatureGate::RegainedQuorumWaitsForHosts);
+            let after_outage = self.ring.had_outage(contest.won.is_some())
+                && self.state.protocol().has(FeatureGate::RegainedQuorumWaitsForHosts);
             step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now), after_outage });
         }
     }
@@ -74,7 +75,7 @@ impl Replica {
         let own_file = if mutant::is(Mutant::BlankMemberIsQuorate) { None } else { self.own_file() };
         self.hosts_to_upgrade().next().is_none()
             && self.voter.may_vote(&self.state, self.members())
-            && self.members_suffice(own_file)
+            && if self.half().is_some() { self.won().is_some() } else { self.members_suffice(own_file) }
     }
 
     /// The hosts in the ring that were last seen with the first release of Belay, and have not answered this round.
@@ -124,7 +125,11 @@ impl Replica {
             return;
         }
         let voters = term_votes.count(from, time, after_outage);
-        if self.members_suffice(None) && self.is_sufficient_majority(&self.voter_sets(), &voters) {
+        let suffice = match self.half() {
+            Some(half) => self.won().is_some() && half.voters.iter().all(|voter| voters.contains(voter)),
+            None => self.members_suffice(None) && self.is_sufficient_majority(&self.voter_sets(), &voters),
+        };
+        if suffice {
             self.open_term(step, observer);
         }
     }
@@ -148,6 +153,10 @@ impl Replica {
         self.disk.save_installed_snapshot(step, &self.state);
         self.apply(step, &entry);
         self.commit.term_opened(self.state.index());
+        self.disk.term_begins(&self.state);
+        if self.won().is_none() && std::mem::take(&mut self.has_voted_in_ring) {
+            step.push(Action::VoteInRing(None));
+        }
         // A joining host adopts the cluster's time, even if that sets its own cluster clock back.
         if !staying.contains(&self.me()) {
             self.clock = Clock::showing(step.now, self.state.time());
@@ -163,10 +172,10 @@ impl Replica {
     /// Handles `QuorumLost`: closes the term, and prepares the next one within the same round.
     pub(super) fn quorum_lost(&mut self, step: &mut Step, id: RoundId) {
         if self.term_is_open
-            && let Some(Joined { term_votes, .. }) = self.stage.joined(id)
+            && let Some(Joined { term_votes, contest, .. }) = self.stage.joined(id)
         {
             let next = Term(term_votes.term().0.saturating_add(1));
-            *term_votes = TermVotes::of(next);
+            (*term_votes, *contest) = (TermVotes::of(next), Contest::default());
             self.close_term(step);
             step.log(Severity::Critical, "quorum is lost: nothing is started, moved or fenced");
             // Promise and vote right away. Corosync may have reported the return of quorum before this message arrived,

@@ -54,6 +54,11 @@ impl VoteEligibility {
         !self.left && (knows_all || self.newest_config(state).is_some_and(all_present))
     }
 
+    /// A host that has lost its state may have forgotten what it committed under its last claim.
+    pub(super) fn may_claim(&self) -> bool {
+        !self.left && !self.lost_state
+    }
+
     /// The newer of the state's configuration and this host's file, to tell which hosts must be present.
     ///
     /// The state may come from a member that is far behind. The file also lets an administrator remove a host that will

@@ -53,6 +53,10 @@ impl FalseQuorum {
 }
 
 fn may_have_device(replica: &Replica) -> bool {
+    // A stale vote of the witness does no harm, because a half opens no term without a claim.
+    if replica.state().has_tie_breaker() {
+        return false;
+    }
     // A hand-written file that differs from `cluster.conf` may have a device of its own.
     let differences = replica.state().corosync_file(replica.me()).and_then(|file| file.by_hand.as_ref());
     replica.config_or_file().is_some_and(|config| quorum_device(config).is_some())

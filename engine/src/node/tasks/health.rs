@@ -9,7 +9,7 @@ use crate::node::{Action, Replica, Step};
 use belay_proto::FeatureGate;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::EntryPayload;
-use belay_proto::health::{HealthReport, Network, NetworksByDomain, Watchlist};
+use belay_proto::health::{HealthReport, Network, NetworksByDomain, Uplink, Watchlist};
 use belay_proto::tree::Claim;
 use std::sync::Arc;
 
@@ -30,6 +30,11 @@ impl Health {
         if may_report(replica) {
             self.new_report(replica).into_iter().for_each(|what| replica.send(step, what));
         }
+    }
+
+    /// Whether the link of a guest network is down on this host.
+    pub(super) fn has_dead_uplink(&self) -> bool {
+        self.report.iter().flat_map(|report| &report.networks).any(|it| matches!(it.uplink, Uplink::Down { .. }))
     }
 
     /// Records the networks of the running domains. They are sent with the next heartbeat, so that many starts cause

@@ -17,6 +17,7 @@ mod lease;
 mod leaving;
 pub(super) mod patch;
 mod power_off;
+mod preference;
 mod requests;
 mod ring_stop;
 pub(super) mod storage;
@@ -87,6 +88,7 @@ impl NodeTasks {
             self.lease.due_ms(replica),
             self.ticks.due_ms(replica),
             self.witness.due_ms(),
+            replica.contest_due_ms(),
         ];
         sooner.into_iter().flatten().fold(self.heartbeat.due_ms(), u64::min)
     }

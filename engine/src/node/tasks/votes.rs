@@ -17,6 +17,11 @@ impl Votes {
     pub(crate) fn tell_stored(&mut self, replica: &Replica, step: &mut Step) {
         let Some(changed) = replica.state().votes_changed() else { return };
         let told = Some((replica.state().term(), changed));
+        // A host that still has `two_node` goes on without a claim, so the witness does not keep it from a split brain.
+        let is_known_to_both = replica.won().is_none() && replica.term_is_committed();
+        if replica.state().overview().context.leaves_two_node && !is_known_to_both {
+            return;
+        }
         if replica.term_is_open() && replica.is_committed(changed) && self.told != told {
             self.told = told;
             replica.send(step, EntryPayload::VotesStored { changed });

@@ -154,6 +154,7 @@ fn hello_of_peer(round: RoundId, state: &State, promised: Term) -> Hello {
         progress: state.progress(),
         quorate_round: state.quorate_round(),
         promised,
+        stalls: false,
         outlived: None,
         protocol: state.protocol(),
         software: Software::this_build(),

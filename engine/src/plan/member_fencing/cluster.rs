@@ -62,10 +62,10 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Result<Vec<NodeId>, NoGain
     }
 }
 
-/// The online members other than `id`, if they form a majority.
+/// The online members other than `id`, if they could go on without it.
 pub(super) fn majority_without(state: &State, id: NodeId) -> Option<Vec<NodeId>> {
     let rest: Vec<NodeId> = state.overview().membership.online().into_iter().filter(|other| *other != id).collect();
-    state.are_majority(&rest).then_some(rest)
+    state.could_go_on(&rest).then_some(rest)
 }
 
 /// Whether more than half of the members have a fault. That points to a common cause, such as the storage server, which

@@ -83,7 +83,7 @@ impl State {
             method.devices.iter().map(|used| &used.fence_device).filter(is_blocklist).all(|it| host.opens_with(it));
         let why = if !self.context.has(FeatureGate::BlocklistsFence) {
             "Belay is older on some hosts".to_owned()
-        } else if config.two_node {
+        } else if self.context.two_node() {
             "each of two hosts could blocklist the other".to_owned()
         } else if !unfences || !record.storage.is_open() && !self.membership.is_cut_off(node) {
             "the host has not unfenced itself, which verifies its address".to_owned()

@@ -126,7 +126,11 @@ impl State {
         Some(if config.uses_watchdog(node) {
             format!("{BMC_ALONE}, and its watchdog is not armed; belay doctor gives the reason under \"watchdogs\"")
         } else {
-            let remedy = if config.nodes.len() < 3 { "a PDU" } else { "the watchdog or a PDU" };
+            let remedy = if config.nodes.len() < 3 && config.tie_breaker().is_none() {
+                "a PDU"
+            } else {
+                "the watchdog or a PDU"
+            };
             format!("{BMC_ALONE}; add {remedy}, or accept the risk: see belay fence-device fallback --help")
         })
     }

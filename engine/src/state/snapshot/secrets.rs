@@ -45,7 +45,7 @@ impl<'a> Copier<'a> {
             ["state", "services", "records", _, "started_with"] => self.replace(&()),
             // The state of a TPM contains keys.
             ["state", "belongings"] => self.replace(&AllLocalState::default()),
-            ["state", "context", "witnesses", "key"] => self.replace(&()),
+            ["state", "context", "witnesses", "key" | "vote"] => self.replace(&()),
             []
             | ["state"]
             | ["state", "context", "witnesses"]
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     const SNAPSHOT: &str = concat!(
-        r#"{"protocol":9,"state":{"term":1,"context":{"config_text":"<cluster><!--secret--></cluster>","witnesses":{"key":"secret"}},"#,
+        r#"{"protocol":9,"state":{"term":1,"context":{"config_text":"<cluster><!--secret--></cluster>","witnesses":{"key":"secret","vote":{"key":"secret"}}},"#,
         r#""services":{"records":{"vm:\"ä":{"started_with":"secret","home":null},"vm:b":{}},"retired":0},"#,
         r#""definitions":{"records":{"vm:b":{"text":"secret"}}},"belongings":{"vm:b":"secret"},"checks":[1,{"a":"}"}]}}"#
     );

@@ -131,7 +131,7 @@ impl Model {
                     let on_disk =
                         written.iter().map(|(id, length)| (*id, Index((*length).min(applied) as u64))).collect();
                     let voter_sets = self.voter_sets(&entries[..applied]);
-                    let stored = voter_sets.iter().map(|voter_set| voter_set.quorum_index(&on_disk)).min();
+                    let stored = voter_sets.iter().map(|voter_set| voter_set.quorum_index(&on_disk, None)).min();
                     let stored = usize::try_from(stored.unwrap_or_default().0).expect("few");
                     if stored >= opened {
                         counted = counted.max(stored);

@@ -7,10 +7,12 @@
 //!
 //! This file keeps the list of witnesses, the key, the hosts' slots, and how well each witness works. `readings.rs`
 //! combines what the members have read about absent hosts, and `fencing/veto.rs` applies the result to proofs.
+//! `vote.rs` is about the witness that breaks ties.
 //!
 //! Without a key there is no witness in use, and nothing here has any effect.
 
 mod readings;
+mod vote;
 
 use super::State;
 use super::context::Context;
@@ -40,6 +42,11 @@ pub(crate) struct Witnesses {
     /// The witnesses that Belay has created by itself.
     pub(crate) automatic: Vec<Witness>,
     pub(crate) slots: Slots,
+    /// One more than the highest slot that was ever assigned. The claim of a removed host still counts.
+    #[serde(default)]
+    slots_used: u16,
+    #[serde(default)]
+    vote: Option<vote::Vote>,
     /// The entry that last changed the key, the list or the slots.
     pub(crate) changed: Index,
     /// The witnesses on which one host has seen the heartbeat of another.
@@ -164,6 +171,7 @@ impl State {
             return;
         }
         self.assign_slots();
+        self.context.review_vote();
         let in_use: Vec<WitnessId> = self.context.witness_list().map(|witness| witness.id).collect();
         let Witnesses { shared, access, .. } = &mut self.context.witnesses;
         shared.retain(|id| in_use.contains(id));
@@ -175,7 +183,7 @@ impl State {
     /// Gives each new host the lowest free slot. Other hosts keep theirs, because an absent one would not learn of a
     /// change.
     fn assign_slots(&mut self) {
-        let Witnesses { slots, changed, .. } = &mut self.context.witnesses;
+        let Witnesses { slots, slots_used, changed, .. } = &mut self.context.witnesses;
         let hosts = || self.membership.iter().map(|(id, _)| id);
         if hosts().eq(slots.keys().copied()) {
             return;
@@ -188,12 +196,13 @@ impl State {
         }
         if *slots != before {
             *changed = self.context.index;
+            *slots_used = slots.values().map(|slot| slot + 1).fold(*slots_used, u16::max);
         }
     }
 }
 
 belay_proto::since! {
     struct Witnesses {
-        V0_4: key, key_is_outdated, automatic, slots, changed, shared, access, readings, term_opened, recorded;
+        V0_4: key, key_is_outdated, automatic, slots, slots_used, vote, changed, shared, access, readings, term_opened, recorded;
     }
 }

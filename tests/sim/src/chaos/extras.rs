@@ -47,10 +47,12 @@ pub(crate) enum Extra {
     Restore,
     /// The hosts write heartbeats to a witness, which is slow and fails. In the end, a running host is declared off.
     Witness,
+    /// That witness has a vote, if the number of hosts is even. Two hosts then have no `two_node`.
+    TieBreaker,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 20] = [
+const EXTRAS: [(Extra, &str, u64); 21] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -71,6 +73,7 @@ const EXTRAS: [(Extra, &str, u64); 20] = [
     (Extra::Rename, "rename", 50),
     (Extra::Restore, "restore", 10),
     (Extra::Witness, "witness", 35),
+    (Extra::TieBreaker, "tie_breaker", 70),
 ];
 
 impl Extra {

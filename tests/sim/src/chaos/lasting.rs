@@ -175,7 +175,21 @@ impl Sim {
         let votes = |h: &Host| two_node || self.broken.get(&h.id) != Some(&LastingFault::Store);
         let counts = |h: &&Host| self.has_working_daemon(h.id) && votes(h) && knows(h) && !(two_node && alone(h));
         let counted = self.hosts.values().filter(counts).count();
-        if two_node { counted == 0 } else { counted * 2 <= self.hosts.len() }
+        if two_node {
+            counted == 0
+        } else {
+            counted * 2 < self.hosts.len() || counted * 2 == self.hosts.len() && !self.half_may_go_on()
+        }
+    }
+
+    /// The witness refuses a half that may be outdated. No program could do better, but the half must say so.
+    fn half_may_go_on(&self) -> bool {
+        let is_refused = |h: &Host| {
+            let alarms = h.daemon.as_ref().map(|daemon| daemon.node.status(self.now_of(h.id)).alarm_details);
+            alarms.is_some_and(|alarms| alarms.iter().any(|alarm| alarm.is(AlarmKind::WitnessRefuses)))
+        };
+        self.newest_state().is_some_and(|state| state.place_of_vote(NodeId(1)).is_some())
+            && !self.hosts.values().any(is_refused)
     }
 
     fn works_meanwhile(&mut self, lasting: &mut LastingFaults) -> bool {

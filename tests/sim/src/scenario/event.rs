@@ -39,6 +39,8 @@ pub enum Event {
     },
     /// `systemctl start belayd`.
     StartDaemon(NodeId),
+    /// `belay witness take-over`, without its confirmation that the other hosts are off.
+    TakeOver(NodeId),
     /// `systemctl stop belayd`.
     StopDaemon {
         /// Its host.
@@ -329,6 +331,7 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("freeze daemon", Event::FreezeDaemon),
         ("thaw daemon", Event::ThawDaemon),
         ("start daemon", Event::StartDaemon),
+        ("take over", Event::TakeOver),
         ("stop daemon", |host| Event::StopDaemon { host, how: Departure::Keep }),
         ("restart corosync", Event::RestartCorosync),
         ("kill agent", Event::KillAgent),

@@ -283,6 +283,7 @@ impl<'a> Player<'a> {
                 sim.disable_restart(*host, false);
                 sim.start_daemon_soon(*host);
             }
+            Event::TakeOver(host) => sim.take_over(*host),
             Event::StopDaemon { host, how } => {
                 sim.disable_restart(*host, true);
                 sim.leave(*host, *how);

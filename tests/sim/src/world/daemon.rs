@@ -171,6 +171,7 @@ impl Sim {
                 Action::KeepWatchdog { resets_within, .. } => self.keep_watchdog(host, resets_within),
                 Action::DisarmWatchdog => self.disarm_watchdog(host),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(host, until_ms),
+                Action::VoteInRing(ring) => self.vote_in_ring(host, ring),
                 Action::ReleaseRing => self.corosync_stops(host),
                 Action::Log(_, text) => self.trace.note(self.now, host, || text),
             }

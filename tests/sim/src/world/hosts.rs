@@ -57,6 +57,7 @@ impl Sim {
             WorldEvent::Submit(host, request) => self.ask_with_new_id(host, &request),
             WorldEvent::Install(host, build) => self.install_build(host, build),
             WorldEvent::HeartbeatLands(record) => self.witness.write_lands(*record),
+            WorldEvent::VoteLands(host) => self.late_vote_lands(host),
             WorldEvent::WitnessFails(fault) => self.witness.fault = if self.after_faults { None } else { fault },
             WorldEvent::Moment => {}
             WorldEvent::RandomFault => self.inject_fault(),
@@ -96,6 +97,7 @@ impl Sim {
     /// Cuts a host's power.
     pub fn power_off(&mut self, host: NodeId, why: &str) {
         self.keep_locks_of(host);
+        self.leave_write_behind(host);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         (h.powered, h.corosync, h.held_events, h.dies_after_actions) = (false, false, None, None);
         h.gave_up = false;

@@ -202,6 +202,17 @@ impl Sim {
         }
     }
 
+    /// Updates a host's quorum after it has cast or lost the witness's vote. Each host counts only its own.
+    pub(crate) fn count_witness_vote(&mut self, host: NodeId) {
+        let Some(SimRing { ring, hosts, .. }) = self.group_of(host) else { return };
+        let (ring, is_quorate) = (*ring, self.has_witness_vote(host, *ring) || self.votes_suffice(hosts));
+        let report = self.hosts.get_mut(&host).and_then(|h| h.quorum_report.as_mut()).filter(|(of, _)| *of == ring);
+        if report.is_some_and(|(_, quorate)| std::mem::replace(quorate, is_quorate) != is_quorate) {
+            let delay = self.rng.range(0, 200);
+            self.send_quorum(host, delay, ring, is_quorate);
+        }
+    }
+
     /// Whether the quorum device votes for this host. Of two separated hosts, it prefers the one that is already
     /// quorate alone, and otherwise the lower id.
     fn has_vote_of_device(&self, host: NodeId) -> bool {
@@ -316,6 +327,7 @@ impl Sim {
 
     /// Tells the other members that a daemon has gone, unless its host is lost too.
     pub(crate) fn detached(&mut self, host: NodeId, mut gone: Daemon) {
+        self.let_vote_expire(host);
         // Below, corosync still sends a random prefix of the messages that the daemon had handed to it.
         let Some(key) = self.hosts.get(&host).and_then(|h| h.group) else { return };
         if !gone.attached {

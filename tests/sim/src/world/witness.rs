@@ -8,6 +8,7 @@
 use crate::rng::Rng;
 use crate::sim::{HostEvent, Sim, SimEvent, WorldEvent};
 use crate::world::storage_faults::StorageFault;
+use crate::world::tie_breaker::{Calls, Votes};
 use belay_engine::node::Event;
 use belay_proto::NodeId;
 use belay_proto::witness::hand_over::Message;
@@ -49,10 +50,14 @@ pub(crate) enum WitnessEvent {
     ReadReturns {
         began_ms: u64,
     },
+    /// A call about ballots and claims reaches the storage.
+    AccessesCopy,
+    /// Corosync drops the vote that this run of the daemon has cast.
+    VoteExpires(u64),
 }
 
 #[derive(Debug, Default)]
-struct Service {
+pub(super) struct Service {
     /// The boot to which all else here belongs.
     boot: u32,
     setup: Option<Setup>,
@@ -66,6 +71,7 @@ struct Service {
     refuses_migrations: bool,
     pause: u64,
     is_reading: bool,
+    pub(super) calls: Calls,
 }
 
 #[derive(Debug)]
@@ -73,6 +79,7 @@ pub(crate) struct SimWitness {
     rng: Rng,
     records: BTreeMap<u16, Record>,
     services: BTreeMap<NodeId, Service>,
+    pub(super) votes: Votes,
     pub(crate) fault: Option<WitnessFault>,
     /// In percent: the calls that take seconds, and the records that a read finds torn.
     pub(crate) late: u64,
@@ -82,10 +89,27 @@ pub(crate) struct SimWitness {
 impl SimWitness {
     pub(crate) fn new(seed: u64) -> Self {
         let rng = Rng::new(seed.rotate_left(23));
-        Self { rng, records: BTreeMap::new(), services: BTreeMap::new(), fault: None, late: 0, torn: 0 }
+        Self {
+            rng,
+            records: BTreeMap::new(),
+            services: BTreeMap::new(),
+            votes: Votes::default(),
+            fault: None,
+            late: 0,
+            torn: 0,
+        }
     }
 
-    fn latency(&mut self) -> u64 {
+    pub(super) fn is_torn(&mut self) -> bool {
+        self.rng.chance(self.torn)
+    }
+
+    /// How late a write lands whose host has lost power.
+    pub(super) fn lateness(&mut self) -> u64 {
+        self.rng.range(1, 120_000)
+    }
+
+    pub(super) fn latency(&mut self) -> u64 {
         if self.rng.chance(self.late) { self.rng.range(200, 6000) } else { self.rng.range(1, 20) }
     }
 
@@ -95,7 +119,7 @@ impl SimWitness {
 }
 
 impl Sim {
-    fn witness_service(&mut self, host: NodeId) -> &mut Service {
+    pub(super) fn witness_service(&mut self, host: NodeId) -> &mut Service {
         let boot = self.hosts.get(&host).map_or(0, |h| h.boots);
         let service = self.witness.services.entry(host).or_default();
         if service.boot != boot {
@@ -129,6 +153,7 @@ impl Sim {
                 service.last_requests.requests.extend(message.requests.clone());
                 return service.message = message;
             }
+            Order::Vote { id, place, call } => return self.order_vote(host, id, *place, call),
             Order::MakeKey => {
                 let key = Key(std::array::from_fn(|_| self.witness.rng.draw().to_le_bytes()[0]));
                 return self.tell_daemon(host, News::Key(key));
@@ -154,7 +179,7 @@ impl Sim {
         self.host_after(host, delay, HostEvent::Witness(WitnessEvent::Read(pause)));
     }
 
-    fn tell_daemon(&mut self, host: NodeId, news: News) {
+    pub(super) fn tell_daemon(&mut self, host: NodeId, news: News) {
         let run_id = self.daemon(host).map(|daemon| daemon.run_id);
         if self.witness_service(host).daemon == run_id {
             self.daemon_after(host, 0, crate::sim::DaemonEvent::Witness(Box::new(news)));
@@ -162,7 +187,7 @@ impl Sim {
     }
 
     /// Fabric fencing is not among the faults, because the witness may lie on other storage than the disks.
-    fn witness_fault(&self, host: NodeId) -> Option<Fault> {
+    pub(super) fn witness_fault(&self, host: NodeId) -> Option<Fault> {
         match (self.witness.fault, self.storage_fault(host)) {
             (Some(WitnessFault::Hangs), _) | (_, Some(StorageFault::Hangs)) => Some(Fault::Hangs),
             (Some(WitnessFault::Garbled), _) => Some(Fault::Damaged),
@@ -181,6 +206,8 @@ impl Sim {
     pub(crate) fn witness_event(&mut self, host: NodeId, event: WitnessEvent) {
         match event {
             WitnessEvent::Write => self.write_heartbeat(host),
+            WitnessEvent::AccessesCopy => self.access_copy(host),
+            WitnessEvent::VoteExpires(run_id) => self.vote_expires(host, run_id),
             WitnessEvent::Read(pause) => {
                 let (began_ms, run_id) = (self.now_of(host).mono_ms, self.daemon(host).map(|daemon| daemon.run_id));
                 let service = self.witness_service(host);

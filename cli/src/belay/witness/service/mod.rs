@@ -6,15 +6,16 @@
 
 mod choice;
 mod threads;
+mod votes;
 mod workers;
 
 use crate::shared::console::Failure;
 use crate::shared::paths::state_dir;
 use crate::shared::random;
 use crate::shared::witness::saved_setup;
-use belay_proto::witness::Key;
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
+use belay_proto::witness::{Fault, Key};
 use belay_system::file::{Access, replace};
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -58,6 +59,8 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
     // A request to create a witness is repeated, so one that arrives while the storage hangs can be dropped.
     let (upkeep, requests) = mpsc::sync_channel(4);
     let (save, setups) = mpsc::channel();
+    let (vote, calls) = mpsc::sync_channel(4);
+    spawn("votes", service, move |service| votes::serve(service, &calls))?;
     spawn("supervisor", service, workers::supervise)?;
     spawn("news", service, move |service| send_news(service, &outbox))?;
     spawn("upkeep", service, move |service| choice::serve(service, &requests))?;
@@ -83,6 +86,11 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
                 }
                 Order::Read(pace) => service.change(|wanted| wanted.pace = pace),
                 Order::Say(message) => service.change(|wanted| wanted.message = message),
+                Order::Vote { id, place, call } => {
+                    if vote.try_send((id, place, call)).is_err() {
+                        service.tell(News::Vote { id, result: Err(Fault::Hangs) });
+                    }
+                }
                 Order::MakeKey => service.tell(News::Key(Key(random::bytes()?))),
                 Order::Create { .. } | Order::Delete(_) => drop(upkeep.try_send(order)),
             }

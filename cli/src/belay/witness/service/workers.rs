@@ -1,18 +1,16 @@
 //! The threads that write and read a witness, each with one call in flight.
 
 use super::threads::{Service, Wanted, lock, log, spawn};
-use crate::shared::witness::file::{WitnessFile, fault_of, is_device};
+use crate::shared::witness::file::{WitnessFile, fault_of};
 use crate::shared::witness::layout::{self, Slot};
-use crate::shared::witness::storage::{Unsuitable, shared_mount};
+use crate::shared::witness::storage::check_mount;
 use belay_proto::Span;
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Scan, Setup};
 use belay_proto::witness::{Fault, SLOTS, Witness};
 use belay_system::boot_time_ms;
-use belay_system::mounts::Mounts;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -114,15 +112,7 @@ impl Worker {
         if let Some(open) = self.file.take() {
             return Ok(open);
         }
-        if !is_device(&self.witness.path) {
-            // Looking into the directory triggers an automounter.
-            let _ = Path::new(&self.witness.path).join(".").metadata();
-            let mounts = Mounts::read().map_err(|error| fault_of(&error))?;
-            shared_mount(&mounts, Path::new(&self.witness.path)).map_err(|why| match why {
-                Unsuitable::NotShared => Fault::NotMounted,
-                why => Fault::Fails(why.to_string()),
-            })?;
-        }
+        check_mount(&self.witness.path, false)?;
         let file = WitnessFile::open(&self.witness, self.role == Role::Writer).map_err(|error| fault_of(&error))?;
         Ok((file, Instant::now()))
     }

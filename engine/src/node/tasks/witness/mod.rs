@@ -49,6 +49,7 @@ impl WitnessTask {
             News::Connected(is_connected) => {
                 (self.is_connected, self.setup, self.pace) = (is_connected, None, Pace::Never);
                 self.messages.reconnect();
+                self.access.reconnect();
             }
             News::Scan(scan) => {
                 self.access.note_read(scan.witness, step.now);
@@ -56,9 +57,21 @@ impl WitnessTask {
             }
             News::ReadFailed(witness, fault) => self.access.note_read_failure(witness, fault),
             News::WriteFailed(witness, fault) => self.access.note_write_failure(witness, fault, step.now),
+            News::Vote { id, result } => self.access.note_votes(id, result.err()),
             News::Key(key) => send(replica, step, Report::Key(key)),
             News::Created(witness) => self.upkeep.offer(replica, step, witness),
         }
+    }
+
+    /// Whether the last reads of the tie-breaker have shown this host's heartbeat advance.
+    ///
+    /// Reads are one token timeout apart, and the loss of a host is noticed after more than two. So the last change of
+    /// a dead host is older than the limit.
+    pub(super) fn has_just_written(&self, replica: &Replica, host: NodeId, now: Now) -> bool {
+        let context = replica.state().overview().context;
+        let Some((witness, config)) = context.tie_breaker().zip(context.cluster()) else { return false };
+        let limit_ms = u64::from(config.totem.token_ms) * 11 / 10;
+        self.tracks.advanced_ms(witness.id, host).is_some_and(|at| now.ms_since(at) <= limit_ms)
     }
 
     /// The request for a hand-over that a member is making to this host at present.
@@ -96,6 +109,7 @@ impl WitnessTask {
         });
         self.access.report(replica, step, &self.tracks, self.is_connected);
         if self.is_connected {
+            self.access.check_votes(replica, step);
             self.upkeep.run(replica, step);
         }
     }
@@ -201,6 +215,7 @@ fn setup(replica: &Replica) -> Option<Setup> {
         me,
         token: Span(context.cluster()?.totem.token_ms.into()),
         writes: !overview.needs_no_heartbeat(me),
+        vote: replica.state().place_of_vote(me),
     })
 }
 
