@@ -65,6 +65,7 @@ fn main() -> ExitCode {
         standstill::tests(),
         dead_bmc::tests(),
         witness::tests(),
+        witness::tie_breaker::tests(),
         blocklist::tests(),
         watchdog::tests(),
         lab_network::tests(),

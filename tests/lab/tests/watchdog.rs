@@ -10,13 +10,13 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Reads the pipe and writes to `/run/fired` when 5 s have passed without a byte, unless the last one was `V`.
+/// Reads the pipe and writes to `/run/fired` when the timeout has passed without a byte, unless the last one was `V`.
 const DEVICE: &str = r#"
-import os, select, time
+import os, select, sys, time
 pipe = os.open("/dev/watchdog", os.O_RDWR)
 last = b"V"
 while True:
-    if select.select([pipe], [], [], 5)[0]:
+    if select.select([pipe], [], [], int(sys.argv[1]))[0]:
         last = os.read(pipe, 64)[-1:]
         open("/run/last", "wb").write(last)
     elif last != b"V":
@@ -31,14 +31,18 @@ pub(crate) fn tests() -> Vec<Trial> {
         .tests()
 }
 
+pub(crate) fn add_device(host: &Host, timeout_seconds: u32) -> Result<()> {
+    host.must("mkfifo /dev/watchdog")?;
+    host.must(&format!("cat > /run/device.py <<'END'\n{DEVICE}\nEND"))?;
+    host.must(&format!("systemd-run --unit=device /usr/bin/python3 /run/device.py {timeout_seconds}")).map(drop)
+}
+
 fn check(cluster: &Cluster) -> Result<()> {
     let hosts = cluster.lab.hosts();
     let all: Vec<&Host> = hosts.iter().collect();
     cluster.settled(&all, PATIENCE)?;
     for host in hosts {
-        host.must("mkfifo /dev/watchdog")?;
-        host.must(&format!("cat > /run/device.py <<'END'\n{DEVICE}\nEND"))?;
-        host.must("systemd-run --unit=device /usr/bin/python3 /run/device.py")?;
+        add_device(host, 5)?;
     }
     hosts[0].must("sed -i 's/config_version=\"1\"/config_version=\"2\"/; s/<fence_daemon/& watchdog=\"always\"/' /etc/cluster/cluster.conf")?;
     hosts[0].must("belay config apply --yes")?;

@@ -78,7 +78,11 @@ const ROTATING: &[Group] = &[
         )
     },
     with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/", "lab/witness/"]),
-    with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
+    with_hosts(
+        "membership",
+        &["tools", "qdevice"],
+        &["lab/two_hosts/", "lab/tie_breaker/", "lab/hosts/", "lab/real_cluster/"],
+    ),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/vanished_target/"]),
     with_hosts(
         "guests",

@@ -4,6 +4,7 @@
 mod false_proofs;
 mod hand_over;
 mod storage;
+pub(crate) mod tie_breaker;
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
