@@ -10,6 +10,7 @@ use belay_proto::ring::RingId;
 use belay_proto::witness::service::News;
 use belay_proto::witness::vote::{Call, Place, Record, Records};
 use belay_proto::witness::{Fault, Key};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The slot, whether the record is a claim, and the copy.
@@ -102,8 +103,8 @@ impl Sim {
         let calls = &self.witness_service(host).calls;
         let Some((_, place, Call::Write(record))) = calls.queue.front() else { return };
         let write = (sector(place, record, calls.copy), place.clone(), record.clone());
-        if !self.witness.votes.late.contains_key(&host) {
-            self.witness.votes.late.insert(host, write);
+        if let Entry::Vacant(place) = self.witness.votes.late.entry(host) {
+            place.insert(write);
             let delay = self.witness.lateness();
             self.after(delay, SimEvent::World(WorldEvent::VoteLands(host)));
         }

@@ -184,10 +184,12 @@ impl World {
     }
 }
 
+/// The voter sets that follow from a log, and the version of its active configuration.
+type Applied = (Rc<[VoterSet]>, u64);
+
 struct Model {
     bounds: Bounds,
-    /// For each log: its voter sets, and the version of its active configuration.
-    states: RefCell<BTreeMap<Log, (Rc<[VoterSet]>, u64)>>,
+    states: RefCell<BTreeMap<Log, Applied>>,
 }
 
 impl Model {
@@ -214,7 +216,7 @@ impl Model {
         )
     }
 
-    fn state(&self, log: &[Item]) -> (Rc<[VoterSet]>, u64) {
+    fn state(&self, log: &[Item]) -> Applied {
         if let Some(known) = self.states.borrow().get(log) {
             return known.clone();
         }
