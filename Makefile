@@ -100,7 +100,7 @@ machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations
 	@$(if $(MACHINES_13),$(call emulate,$(MACHINES_13),machines-trixie,trixie))
 emulate = tests/machines/disk $(BUILT)/$2 $3 && for test in $1; do \
     MACHINES_FOLDER=$(BUILT)/$2 unshare --net --pid --fork --kill-child --mount-proc tests/machines/$${test/:/ } || exit; done
-slow-tests: ## the scenes of the lab that mostly wait or test the lab itself, and the larger models of the tie-breaker (CI does not run it)
+slow-tests: ## the scenes of the lab that mostly wait, and those that test the lab itself (CI does not run it)
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	tests/lab/linux/make
@@ -111,7 +111,6 @@ slow-tests: ## the scenes of the lab that mostly wait or test the lab itself, an
 	$(LAB) --ignored slow_hangs/
 	$(LAB) --ignored slow_disks/
 	$(LAB) --ignored slow_reboot/
-	$(CARGO) test --locked $(WORKSPACE) --lib -- --ignored claim::model
 silence: MINUTES ?= 122
 silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.txt (MINUTES=122; CI does not run it)
 	@packaging/install-prerequisites test

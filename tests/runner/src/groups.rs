@@ -81,7 +81,13 @@ const ROTATING: &[Group] = &[
     with_hosts(
         "membership",
         &["tools", "qdevice"],
-        &["lab/two_hosts/", "lab/tie_breaker/", "lab/hosts/", "lab/real_cluster/"],
+        &[
+            "lab/two_hosts/",
+            "lab/tie_breaker/",
+            "lab/hosts/",
+            "lab/real_cluster/",
+            "engine/unit/node::replica::claim::",
+        ],
     ),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/vanished_target/"]),
     with_hosts(

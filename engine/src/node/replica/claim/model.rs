@@ -556,7 +556,7 @@ fn a_take_over_loses_only_what_the_absent_host_had() {
 }
 
 #[test]
-#[ignore = "make slow-tests runs it"]
+#[ignore = "slow"]
 fn a_late_write_erases_no_claim() {
     let bounds = Bounds { is_fine: true, crashes: 2, late_writes: 1, ..pair(3) };
     check(bounds);
@@ -565,7 +565,7 @@ fn a_late_write_erases_no_claim() {
 }
 
 #[test]
-#[ignore = "make slow-tests runs it"]
+#[ignore = "slow"]
 fn damage_lets_no_claim_win() {
     let bounds = Bounds { is_fine: true, crashes: 1, late_writes: 1, damage: 1, ..pair(2) };
     check(bounds);
@@ -573,7 +573,7 @@ fn damage_lets_no_claim_win() {
 }
 
 #[test]
-#[ignore = "make slow-tests runs it"]
+#[ignore = "slow"]
 fn of_four_hosts_one_half_wins_and_nothing_is_lost() {
     let bounds = Bounds { files: FOUR, rounds: 3, ..Bounds::default() };
     check(bounds);
@@ -583,7 +583,7 @@ fn of_four_hosts_one_half_wins_and_nothing_is_lost() {
 }
 
 #[test]
-#[ignore = "make slow-tests runs it"]
+#[ignore = "slow"]
 fn nothing_is_lost_while_the_votes_or_the_witness_change() {
     let changes: [(&[File], u8); 7] = [
         (&[(&[1, 1], None), (&[1, 1], Some(1))], 4),
