@@ -68,7 +68,7 @@ pub(super) fn run(socket: &Path, options: &TakeOver, console: &mut Console) -> R
     let (present, absent): (Vec<&Node>, Vec<&Node>) = cluster.nodes.values().partition(is_online);
     let names = Vec::from_iter(absent.iter().map(|host| host.name.as_str())).join(", ");
     let before = access(&place, Call::Read)?;
-    ensure_silent(&setup, &cluster, &absent)?;
+    ensure_silent(&setup, &place.witness, &cluster, &absent)?;
     if !signs_of_life::ping(&cluster, &absent, console)?.is_empty() && !options.ignore_ping {
         return Err(Failure::of(
             "a host answers ping, so it may be running VMs. Start corosync and belayd there, or power it off. If \
@@ -121,11 +121,12 @@ fn confirms(cluster: &str, absent: &str, console: &mut Console) -> Result<bool, 
     Ok(answer == cluster)
 }
 
-fn ensure_silent(setup: &Setup, cluster: &Cluster, absent: &[&Node]) -> Result<(), Failure> {
+fn ensure_silent(setup: &Setup, tie_breaker: &Witness, cluster: &Cluster, absent: &[&Node]) -> Result<(), Failure> {
     let changes = watch::changes(&setup.witnesses, Some(&setup.key), watch::duration(cluster.totem.token_ms));
-    // Nothing else would stop this command beside a half that is running, so a failed read is no silence.
-    if let Some((witness, Err(fault))) = setup.witnesses.iter().zip(&changes).find(|(_, it)| it.is_err()) {
-        return Err(cannot_use(witness, fault));
+    // Nothing else would stop this command beside a half that is running, so the tie-breaker must be readable. Any other
+    // witness may be missing, because that half may have retired it.
+    if let Some((_, Err(fault))) = setup.witnesses.iter().zip(&changes).find(|(it, _)| it.id == tie_breaker.id) {
+        return Err(cannot_use(tie_breaker, fault));
     }
     // The other half may have replaced the heartbeats' key meanwhile, so a record that does not verify counts too.
     let has_changed = |slot| changes.iter().flatten().any(|it| it.signed.contains(slot) || it.other.contains(slot));
