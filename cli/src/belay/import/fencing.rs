@@ -21,7 +21,7 @@ pub(super) fn devices<'a>(
         let (name, agent) = (id(resource), cib.agent(resource));
         if !agent.starts_with("fence_") || KnownAgent::named(agent).replaced_by_watchdog {
             let instead = if agent.ends_with("sbd") {
-                ". To replace sbd, run this after the import: belay witness init --vote --watchdog PATH"
+                ". A watchdog and a witness replace sbd; see: belay witness init --help"
             } else {
                 ""
             };

@@ -46,8 +46,8 @@ fn partition_sentence(cluster: &Cluster) -> String {
         Survivor::None => "the one whose fencing succeeds first",
     };
     format!(
-        "If the network between the hosts fails, {survivor} fences the other. A third host avoids that, and so does a \
-         tie-breaker on shared storage: belay witness init --vote PATH"
+        "If the network between the hosts fails, {survivor} fences the other. A third host avoids that. With shared \
+         storage, a tie-breaker makes two hosts safer: belay witness init --vote PATH"
     )
 }
 
