@@ -136,7 +136,8 @@ impl Sim {
         self.after(for_ms, SimEvent::World(WorldEvent::PowerOn(host)));
         // After a change of votes, this host and any one other may be a majority, so all others must have the entries.
         let needed = if self.shape.votes.is_empty() { self.hosts.len() / 2 + 1 } else { self.hosts.len() - 1 };
-        // A half counts on each of its hosts, so a tie-breaker cannot make up for a store that forgets.
+        // With a tie-breaker, this host and others that lack the entries may be a half. The witness records no term of a
+        // majority, so no program could tell that half from one that is up to date.
         if self.shape.two_node || self.shape.tie_breaker || have < needed {
             return;
         }

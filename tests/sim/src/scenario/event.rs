@@ -39,7 +39,7 @@ pub enum Event {
     },
     /// `systemctl start belayd`.
     StartDaemon(NodeId),
-    /// `belay witness take-over`, without its confirmation that the other hosts are off.
+    /// The claim that `belay witness take-over` writes.
     TakeOver(NodeId),
     /// `systemctl stop belayd`.
     StopDaemon {

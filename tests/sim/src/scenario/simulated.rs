@@ -43,7 +43,6 @@ pub(super) fn shape(setup: &Setup, warnings: &[String]) -> Result<ClusterSpec, S
         }
     }
     shape.votes = cluster.nodes.values().map(|node| (node.id, node.votes)).collect();
-    // A scenario may turn the vote on or off, and corosync then keeps what it has, as before a reload.
     shape.tie_breaker = cluster.tie_breaker().is_some();
     shape.quorum = cluster.quorum();
     shape.conf_text = Some(conf);
