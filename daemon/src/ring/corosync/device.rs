@@ -26,7 +26,7 @@ struct Registration(votequorum::Handle);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        // This fails only if corosync has exited, and the vote with it.
+        // This fails only if the device is not registered any more.
         let _ = votequorum::qdevice_unregister(&self.0, DEVICE_MODEL);
     }
 }
@@ -40,6 +40,13 @@ pub(super) fn connect() -> Result<votequorum::Handle, CsError> {
 }
 
 impl Device {
+    /// A daemon that was killed has left its registration behind, which would shut out any other device. Corosync
+    /// unregisters a device only under its own name, so this cannot affect `corosync-qdevice`.
+    pub(super) fn unregistered() -> Self {
+        drop(connect().map(Registration));
+        Self::default()
+    }
+
     /// Casts the vote in this ring, or withdraws it. Must be called several times a second.
     pub(super) fn maintain(&mut self, wanted: Option<RingId>) {
         let Some(ring) = wanted.filter(|ring| self.over != Some(*ring)) else { return self.registration = None };

@@ -110,7 +110,7 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
     let lost = |reason| format!("corosync is gone ({reason})");
     let mut unsent = Unsent::default();
     let mut leaving = None;
-    let mut device = device::Device::default();
+    let mut device = device::Device::unregistered();
     let mut timeouts_read_at = Instant::now();
     while !worker.stopping() {
         let now = Instant::now();
