@@ -30,8 +30,8 @@ table! {
         QemuHangs => Some("QEMU hung"),
         /// A network that it uses is gone on its host.
         NoNetwork => Some("no network"),
-        /// It is probably running, but its host's daemon or hypervisor is not reporting. Unknown values from a newer
-        /// daemon are also read as this.
+        /// It is probably running, but its host is cut off, or its daemon or hypervisor is not reporting. Unknown values
+        /// from a newer daemon are also read as this.
         #[serde(other)]
         Unknown => Some("unknown"),
     }

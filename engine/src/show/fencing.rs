@@ -56,7 +56,6 @@ fn not_fenced_alarm(state: &State, node: NodeId, victim: &Victim) -> Option<Alar
         match serving(overview, service, record) {
             Serving::Yes | Serving::NotWanted => {}
             Serving::Unknown => unseen.push(service),
-            Serving::HostLost if writes => unseen.push(service),
             _ => down.push(service),
         }
     }

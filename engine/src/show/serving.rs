@@ -7,6 +7,7 @@ use crate::reason::VmFault;
 use crate::state::membership::record::NodeState;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::serving::Serving;
+use belay_proto::witness::Pulse;
 use belay_proto::{NodeId, ServiceName};
 
 pub(crate) fn serving(overview: Overview<'_>, name: &ServiceName, record: &ServiceRecord) -> Serving {
@@ -15,7 +16,10 @@ pub(crate) fn serving(overview: Overview<'_>, name: &ServiceName, record: &Servi
     }
     let Some(owner) = record.phase.owner() else { return Serving::Down };
     match overview.membership.node_state(owner) {
-        Some(NodeState::Lost { host_alive: false }) => Serving::HostLost,
+        Some(NodeState::Lost { host_alive: false }) => match overview.context.pulse(overview.membership, owner) {
+            Some(Pulse::Writes) => Serving::Unknown,
+            _ => Serving::HostLost,
+        },
         Some(NodeState::Down(_) | NodeState::Left { stopped: true }) => Serving::Down,
         _ if !record.phase.serves() || record.resource_group.recovers => Serving::Down,
         _ => stands_in_the_way(overview, name, record, owner).unwrap_or(Serving::Yes),

@@ -140,7 +140,8 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now:
         NodeState::Leaving { .. } => state.overview().describe_leaving(id),
         NodeState::Left { stopped: true } => "left, no VM runs there".into(),
         NodeState::Left { stopped: false } => "its VMs are running without supervision until its belayd rejoins".into(),
-        NodeState::Unknown | NodeState::Online | NodeState::Lost { .. } => String::new(),
+        NodeState::Lost { .. } => super::witness::describe_pulse(state.overview(), id).unwrap_or_default().into(),
+        NodeState::Unknown | NodeState::Online => String::new(),
     }
 }
 

@@ -55,7 +55,7 @@ pub struct LostHost {
     pub since: Timestamp,
     /// When it was proven off, or was back; none while it is lost.
     pub until: Option<Timestamp>,
-    /// Only its daemon is lost, so its VMs probably run.
+    /// Only its daemon is lost, or it still writes its heartbeat, so its VMs probably run.
     pub alive: bool,
 }
 
@@ -315,7 +315,8 @@ impl<'a> Reader<'a> {
         loss.last = event.id.index;
         loss.is_over |= is_off || has_left || is_host(event, MemberState::Online);
         if let Some(host) = group.hosts.get_mut(&node) {
-            host.alive &= !is_off && event.name != Some(EventName::HostLost);
+            host.alive |= event.name == Some(EventName::HostStillWrites);
+            host.alive &= !is_off && !matches!(event.name, Some(EventName::HostLost | EventName::HostIsSilent));
             host.until = loss.is_over.then_some(event.time);
         }
     }
