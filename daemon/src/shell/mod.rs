@@ -441,7 +441,7 @@ impl Shell {
                 let _ = answer.send(self.node.state().check_results());
             }
             ControlQuery::Why { service, answer } => {
-                let _ = answer.send(self.node.state().why(&service));
+                let _ = answer.send(self.node.why(&service));
             }
             ControlQuery::Definition { vm, answer } => {
                 let _ = answer.send(self.node.definition(&vm));

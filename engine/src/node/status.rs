@@ -3,7 +3,9 @@
 use super::{Node, Now};
 use crate::state::membership::record::NodeRecord;
 use belay_proto::alarm::Alarm;
-use belay_proto::control::{DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, Status};
+use belay_proto::control::{
+    DefinitionReply, Disarmed, FoundDefinition, Phase, Rights, ServiceStatus, Status, WhyReply,
+};
 use belay_proto::serving::Serving;
 use belay_proto::{NodeId, ServiceName, Timestamp};
 
@@ -49,9 +51,7 @@ impl Node {
         }
         let mut services = state.service_statuses();
         if !quorate {
-            // Without quorum, no failure can be recorded in the state, so "serving" may no longer be true.
-            let serving = services.iter_mut().filter(|service| service.serving == Some(Serving::Yes));
-            serving.for_each(|service| service.serving = Some(Serving::Unknown));
+            services.iter_mut().for_each(doubt);
         }
         Status {
             cluster: state.config().map(|config| config.name.clone()).unwrap_or_default(),
@@ -136,5 +136,22 @@ impl Node {
         });
         let (version, text) = (definition.version, definition.text.clone());
         Some(DefinitionReply { version, text, found: found.collect() })
+    }
+
+    /// Why a service is in its present state, from this host's copy of the state.
+    #[must_use]
+    pub fn why(&self, service: &ServiceName) -> Option<WhyReply> {
+        let mut reply = self.state().why(service)?;
+        if !self.quorate() {
+            doubt(&mut reply.service);
+        }
+        Some(reply)
+    }
+}
+
+/// Without quorum, no failure can be recorded in the state, so "serving" may no longer be true.
+fn doubt(service: &mut ServiceStatus) {
+    if service.serving == Some(Serving::Yes) {
+        service.serving = Some(Serving::Unknown);
     }
 }
