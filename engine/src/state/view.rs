@@ -9,7 +9,7 @@ use super::journal::event;
 use super::membership::record::{NodeRecord, NodeState};
 use super::services::record::{ExtraCopy, ServiceRecord};
 use super::services::{IndexKey, Services};
-use super::{State, resource_groups};
+use super::{Half, State, resource_groups};
 use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{GoneReason, Member, View};
@@ -26,7 +26,9 @@ impl State {
             self.skip_diverged_counters();
         }
         let names: Vec<String> = view.members.iter().map(|member| self.context.node_name(member.node)).collect();
-        let text = format!("quorate with {} (ring {}, term {})", names.join(", "), view.ring, self.term);
+        let members = Vec::from_iter(view.members.iter().map(|member| member.node));
+        let vote = if Half::of(&self.voter_sets(), &members).is_some() { " and the witness's vote" } else { "" };
+        let text = format!("quorate with {}{vote} (ring {}, term {})", names.join(", "), view.ring, self.term);
         self.context.note(event(EventName::Quorate, text), None);
         let ring_stops = self.membership.has_ring_stops(view);
         // If no member has held this state since the last view, all daemons were down, and the state may be stale.
