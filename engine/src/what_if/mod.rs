@@ -23,7 +23,7 @@ use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use crate::work::{inventory_wanted, work_of};
-use belay_config::Validated;
+use belay_config::{Cluster, Validated};
 use belay_proto::ServiceRequest;
 use belay_proto::control::Verdict;
 use belay_proto::entry::{Entry, EntryPayload, Request};
@@ -101,6 +101,8 @@ pub struct WhatIf {
     world: World,
     online: BTreeSet<NodeId>,
     inventories: BTreeMap<NodeId, u64>,
+    /// The members that could not use the tie-breaker when the simulation began.
+    cannot_claim: BTreeSet<NodeId>,
     quorate: bool,
     serial: u64,
     /// The history events that the engine has recorded since the current simulated event began.
@@ -149,9 +151,13 @@ impl WhatIf {
     }
 
     fn new(online: BTreeSet<NodeId>, mut state: State) -> Self {
+        let overview = state.overview();
+        let is_known = state.has_tie_breaker() && !overview.context.witnesses.is_unused();
+        let cannot_claim = online.iter().copied().filter(|host| is_known && !overview.could_claim(&[*host])).collect();
         state.drop_planned_work();
         let world = World::of(&state);
-        Self { state, world, online, inventories: BTreeMap::new(), quorate: true, serial: 1, events: Vec::new() }
+        let (inventories, events) = (BTreeMap::new(), Vec::new());
+        Self { state, world, online, inventories, cannot_claim, quorate: true, serial: 1, events }
     }
 
     /// The present state of the copy.
@@ -251,7 +257,9 @@ impl WhatIf {
 
     /// The membership changed: apply a new view if the remaining members have quorum.
     fn change_view(&mut self) {
-        let quorum = self.state.config().map_or(1, |config| config.votes_to_go_on());
+        let may_claim = self.online.is_disjoint(&self.cannot_claim);
+        let needed = |config: &Cluster| if may_claim { config.votes_to_go_on() } else { config.quorum() };
+        let quorum = self.state.overview().context.cluster().map_or(1, needed);
         self.quorate = self.votes() >= quorum;
         if self.quorate {
             self.apply_view();

@@ -23,7 +23,8 @@ A witness is a small file or device on the shared storage. As long as a host
 writes its heartbeat there, Belay accepts no proof that the host is off.
 
 The exit status is 0 if all online hosts write to a shared witness, apart from
-those in maintenance, and 1 otherwise.
+those in maintenance, and if the witness of `belay witness init` has no problem.
+Otherwise it is 1.
 
 Example:
   belay witness status")]

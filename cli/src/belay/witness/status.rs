@@ -17,20 +17,27 @@ With a SAN or Ceph, see: belay witness init --help
 /// The result for scripts.
 #[derive(Serialize)]
 struct Witnesses<'a> {
+    /// Without quorum, the rest is what this host last knew.
+    quorate: bool,
     witnesses: &'a [WitnessStatus],
     hosts_without_heartbeat: Vec<&'a str>,
 }
 
 pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect_and_warn(socket, console)?;
-    let result = Witnesses { witnesses: &status.witnesses, hosts_without_heartbeat: hosts_without_heartbeat(&status) };
+    let Status { quorate, witnesses, .. } = &status;
+    let result = Witnesses { quorate: *quorate, witnesses, hosts_without_heartbeat: hosts_without_heartbeat(&status) };
     console.print_result(&result, |_, _| plain(&text(&status)))?;
-    Ok(u8::from(!status.quorate || status.witnesses.is_empty() || !result.hosts_without_heartbeat.is_empty()))
+    let configured_fails = witnesses.iter().any(|witness| !witness.automatic && !witness.problems.is_empty());
+    Ok(u8::from(!quorate || witnesses.is_empty() || configured_fails || !result.hosts_without_heartbeat.is_empty()))
 }
 
 pub(super) fn text(status: &Status) -> String {
     if status.witnesses.is_empty() {
         return NONE.to_owned();
+    } else if !status.quorate {
+        return "This host has no quorum, so it does not know which hosts write to a witness; see: belay status\n"
+            .to_owned();
     }
     let mut lines = Vec::new();
     for witness in &status.witnesses {

@@ -96,6 +96,11 @@ fn by_subject(mut problems: Vec<Problem>) -> Vec<Problem> {
 }
 
 fn with_all_hosts(status: &Status, state: &State) -> Option<String> {
+    if status.witnesses.iter().any(|witness| witness.votes && !witness.problems.is_empty()) {
+        return Some(
+            "Until its tie-breaker works again, this cluster may not survive the loss of half of its hosts.".to_owned(),
+        );
+    }
     let is_at_risk = status.members.iter().any(|member| state.power_loss_risk(member.id).is_some());
     let caveat = " But if a host loses power together with its BMC, its VMs stay down until you run belay ack-fence: \
         see \"fencing\" above.";
