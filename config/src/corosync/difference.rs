@@ -64,6 +64,12 @@ impl CorosyncConf {
     }
 }
 
+/// Whether a `corosync.conf` has the quorum device through which a witness votes.
+#[must_use]
+pub fn has_witness_device(corosync_conf: &str) -> bool {
+    CorosyncConf::read(corosync_conf).get("quorum.device.model") == Some(DEVICE_MODEL)
+}
+
 fn tie_breaker_differences(cluster: &Cluster, written: &CorosyncConf) -> Vec<String> {
     match (cluster.tie_breaker().is_some(), written.get("quorum.device.model") == Some(DEVICE_MODEL)) {
         (false, false) => Vec::new(),

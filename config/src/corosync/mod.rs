@@ -13,7 +13,7 @@ use std::fmt::Write;
 
 pub(crate) use addresses::conflicts;
 pub use addresses::{Link, Resolver, links, unusable};
-pub use difference::differences;
+pub use difference::{differences, has_witness_device};
 pub use take_over::{keeping, losses};
 
 /// Link 0 uses this UDP port, and each further link the next one.

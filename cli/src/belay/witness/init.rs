@@ -65,13 +65,14 @@ pub(super) fn run(
     let lacks_watchdog = options.watchdog && cluster.fence_daemon.watchdog != WatchdogUse::Always;
     let gets_vote = options.vote && (cluster.tie_breaker().is_none() || lacks_watchdog);
     let works = |id| status.witnesses.iter().any(|it| it.id == id && it.shared && !it.writers.is_empty());
+    let consequences = if gets_vote { vote::consequences(cluster, options.watchdog) } else { String::new() };
     if !cluster.witness.configured.as_ref().is_some_and(|it| it.path == path && works(it.id)) {
-        let exit_status = create(socket, &path, cluster, approval, console)?;
+        let exit_status = create(socket, &path, cluster, &consequences, approval, console)?;
         if exit_status != 0 || approval.dry_run || !gets_vote {
             return Ok(exit_status);
         }
     } else {
-        console.print_plain(&format!("{path} is the witness already.\n"))?;
+        console.print_plain(&format!("{path} is the witness already.\n{consequences}"))?;
         let is_declined = gets_vote && !approval.dry_run && declines(approval.yes, "Give it a vote?", console)?;
         console.set_json_fields(json!({ "changed": gets_vote && !is_declined }));
         if !gets_vote || approval.dry_run || is_declined {
@@ -86,6 +87,7 @@ fn create(
     socket: &Path,
     path: &str,
     cluster: &Cluster,
+    consequences: &str,
     approval: Approval,
     console: &mut Console,
 ) -> Result<u8, Failure> {
@@ -94,9 +96,13 @@ fn create(
     } else {
         check_directory(path, cluster).map(|()| None)?
     };
-    let present = cluster.witness.configured.as_ref();
-    let replaces = present.map(|it| format!(" It replaces {}.", it.path)).unwrap_or_default();
-    console.print_plain(&format!("{path} can be a witness, to which all hosts write their heartbeats.{replaces}\n"))?;
+    let replaces = match &cluster.witness.configured {
+        Some(present) if present.path == path => " The present one there does not work, and is replaced.".to_owned(),
+        Some(present) => format!(" It replaces {}.", present.path),
+        None => String::new(),
+    };
+    let summary = format!("{path} can be a witness, to which all hosts write their heartbeats.{replaces}");
+    console.print_plain(&format!("{summary}\n{consequences}"))?;
     console.set_json_fields(json!({ "changed": true }));
     if approval.dry_run {
         return Ok(0);

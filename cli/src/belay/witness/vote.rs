@@ -2,9 +2,11 @@
 
 use super::settings::give_vote;
 use crate::shared::config::change::{ActiveConfig, apply_change_quietly};
+use crate::shared::config::corosync::hand_written;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::witness::storage;
 use belay_config::Cluster;
+use belay_config::corosync::has_witness_device;
 use belay_config::model::WitnessUse;
 use belay_proto::control::Status;
 use belay_proto::witness::Fault;
@@ -27,6 +29,10 @@ pub(super) fn check(cluster: &Cluster, status: &Status, path: &str) -> Result<()
         "the cluster has a quorum device. First remove <qdevice> with `belay config edit`, and run on each host: \
          systemctl disable --now corosync-qdevice"
             .to_owned()
+    } else if hand_written().is_some_and(|text| !has_witness_device(&text)) {
+        "corosync.conf was written by hand, and lacks the quorum device for that vote. First let Belay write it: belay \
+         config corosync"
+            .to_owned()
     } else if let Some((name, _)) = fence_device {
         format!("the fence device {name} lists it, so a fenced host could lose it for good. Use another LUN")
     } else if let Err(Fault::Fails(why)) = storage::check_mount(path, true) {
@@ -42,6 +48,20 @@ pub(super) fn check_sum_of_votes(cluster: &Cluster) -> Result<(), Failure> {
         sum if sum.is_multiple_of(2) => Ok(()),
         sum => Err(Failure::of(format!("the sum of the hosts' votes is {sum}, so they cannot tie. Leave out --vote"))),
     }
+}
+
+/// What an administrator must know before agreeing to the vote.
+pub(super) fn consequences(cluster: &Cluster, arms_watchdogs: bool) -> String {
+    let instead = if cluster.two_node { ", instead of two_node" } else { "" };
+    let mut text = format!(
+        "Its vote will decide which half of the hosts goes on{instead}. The storage must never forget a write, and \
+         must not depend on one of the hosts.\n"
+    );
+    if arms_watchdogs {
+        text += "A host that loses a tie will reset itself. If the network and the storage fail at the same moment, all \
+                 hosts will reset themselves.\n";
+    }
+    text
 }
 
 pub(super) fn turn_on(socket: &Path, arms_watchdogs: bool, console: &mut Console) -> Result<u8, Failure> {

@@ -22,11 +22,14 @@ pub(crate) fn present() -> String {
     decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned()
 }
 
+/// The text of this host's `corosync.conf`, if an administrator wrote it. Belay does not change such a file.
+pub(crate) fn hand_written() -> Option<String> {
+    Some(present()).filter(|text| !text.is_empty() && !corosync::is_ours(text) && !corosync::is_example(text))
+}
+
 /// How this host's `corosync.conf` differs from what the configuration implies. Only a hand-written file is compared.
 pub(crate) fn differences(cluster: &Cluster) -> Vec<String> {
-    let present = present();
-    let by_hand = !present.is_empty() && !corosync::is_ours(&present) && !corosync::is_example(&present);
-    if by_hand { corosync::differences(cluster, &present) } else { Vec::new() }
+    hand_written().map(|text| corosync::differences(cluster, &text)).unwrap_or_default()
 }
 
 /// Copies the addresses and the quorum device from this host's hand-written `corosync.conf` into a `cluster.conf` text,
