@@ -66,7 +66,10 @@ Urgent {
         "The hosts that this host can reach have exactly half of the votes, and the [tie-breaker](tie-breaker.md) does not let them \
          go on, so they start no VMs. Either the witness does not work, or the other hosts have gone on alone, and may have accepted \
          changes that this host does not know. Start those hosts, or repair the network. If they are off and will stay off, \
-         [take over](tie-breaker.md#the-newer-host-does-not-return)."
+         [take over](tie-breaker.md#the-newer-host-does-not-return).\n\n\
+         A take-over needs a witness that works, and replacing one needs all hosts. If both the witness and the other hosts are \
+         lost, [start a VM](total-loss.md#start-a-vm-without-quorum) with `belay vm permit`, or \
+         [rebuild the cluster](total-loss.md#recover-from-a-permanent-loss-of-quorum) from the remaining hosts."
     VmFrozenByBelay "vm-frozen-by-belay" "Belay froze a VM after an internal error" ["belay why SERVICE", "belay unfreeze SERVICE"]
         "Belay checks each of its own decisions before a host acts on it: for example, that no VM would run twice, and that a \
          disabled VM stays off. A decision about this VM has failed that check, which is a bug in Belay. Belay has discarded the \

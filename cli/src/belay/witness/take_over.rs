@@ -13,7 +13,7 @@ use belay_config::Cluster;
 use belay_config::model::Node;
 use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
-use belay_proto::control::{MemberState, Status};
+use belay_proto::control::MemberState;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::witness::service::Setup;
 use belay_proto::witness::vote::{Call, Place, Record, Records};
@@ -87,8 +87,8 @@ pub(super) fn run(socket: &Path, options: &TakeOver, console: &mut Console) -> R
         return Err(Failure::of("another host has just claimed the witness, so it is running; see: belay status"));
     }
     access(&place, Call::Write(Record::Claim(claim)))?;
-    let pending = |status: &Status| (!status.quorate).then(|| "this host has no quorum yet".to_owned());
-    let status = wait_until(socket, QUORATE_WITHIN, pending, console)?;
+    console.print_now("Waiting for the witness's vote …\n")?;
+    let status = wait_until(socket, QUORATE_WITHIN, |_| None, console)?;
     let is_open = |state| matches!(state, MemberState::Lost | MemberState::Unknown | MemberState::Left);
     for host in status.members.iter().filter(|it| is_open(it.state) && absent.iter().any(|host| host.id == it.id)) {
         let request = ClusterRequest::AcknowledgeFence {
@@ -147,6 +147,6 @@ fn access(place: &Place, call: Call) -> Result<Records, Failure> {
 
 fn cannot_use(Witness { path, .. }: &Witness, fault: &Fault) -> Failure {
     Failure::of(plain(&format!(
-        "cannot use the witness {path}: {fault}. To start VMs without it, see: belay vm permit --help"
+        "cannot use the witness {path}: {fault}. To go on without it, see: belay help witness-refuses"
     )))
 }

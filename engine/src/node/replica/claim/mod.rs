@@ -269,7 +269,8 @@ impl Replica {
             }
             Obstacle::Fails(fault) => clean(&format!(
                 "half of the cluster needs the witness's vote, but cannot use the witness: {fault}. No VM starts until \
-                 you have repaired it, or started the missing hosts"
+                 its storage works again, or the missing hosts are back. If neither is possible, see: belay help \
+                 witness-refuses"
             )),
         };
         Some(self.own_alarm(AlarmKind::WitnessRefuses, text))
