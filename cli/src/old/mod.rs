@@ -26,7 +26,7 @@ const REPLACED: &[(&str, &str)] = &[
     ("ccs_test", "ccs_tool query XPATH"),
     ("ccs_update_schema", "belay check FILE"),
     ("clubufflush", "blockdev --flushbufs DEVICE"),
-    ("mkqdisk", "belay config edit, and add a <qdevice>"),
+    ("mkqdisk", "belay witness init --vote PATH"),
 ];
 
 /// Runs the command with this name; none if the Cluster Suite had no such command.

@@ -1,7 +1,8 @@
 //! Warns when only one host of a two-node cluster has stored a change, because that change can still be lost.
 //!
 //! In larger clusters a majority stores each change, and every later majority includes one of those hosts. With
-//! `two_node` the absent host can continue by itself later, without ever having learnt of the change.
+//! `two_node` the absent host can continue by itself later, without ever having learnt of the change. A
+//! tie-breaker prevents that.
 
 use super::client::status_at;
 use super::console::Console;
@@ -34,7 +35,8 @@ pub(crate) fn warn(socket: &Path, console: &mut Console) {
     let [first, second] = configured(&status)[..] else { return };
     let (here, other) = if first.local { (first, second) } else { (second, first) };
     // A host that has never joined has no older state to continue with.
-    if !other.online && other.state != MemberState::Unknown {
+    let has_tie_breaker = status.witnesses.iter().any(|witness| witness.votes);
+    if !other.online && other.state != MemberState::Unknown && !has_tie_breaker {
         let (here, other) = (&here.name, &other.name);
         console.print_error(&format!(
             "warning: only {here} has this change, because {other} is offline. The change is lost if {other} continues without \

@@ -72,6 +72,10 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<ManualSecret> {
     if belay_config::corosync::quorum_device(cluster).is_some() {
         add("the certificate for the quorum device".to_owned(), None);
     }
+    if let Some(witness) = cluster.voting_witness() {
+        let command = format!("belay witness remove && belay witness init --vote {}", word(&witness.path));
+        add("the key of the tie-breaker".to_owned(), Some(command));
+    }
     add("its access to the storage, and the passwords and TPM keys in the VMs' definitions".to_owned(), None);
     left
 }
