@@ -88,6 +88,14 @@ fn a_host_map_is_read_as_pacemaker_reads_it_and_its_mistakes_are_named() {
 }
 
 #[test]
+fn sbd_leads_to_the_witness() {
+    for agent in ["fence_sbd", "external/sbd"] {
+        let said = imported(&format!("<primitive id='disk' class='stonith' type='{agent}'/>"), "");
+        has(&said.err, &["belay witness init"]);
+    }
+}
+
+#[test]
 fn times_and_switches_are_read_in_each_of_pacemakers_spellings() {
     let policy =
         [("allow-migrate", "Y"), ("is-managed", "off"), ("migration-threshold", "3"), ("failure-timeout", "PT1H30M")];

@@ -31,6 +31,8 @@ fn settings_that_only_rhcs_used_are_warnings() {
         assert_eq!(found(&text), [format!("8:1: warning: <{name}> is not used by Belay yet")]);
         assert_eq!(found(&with(&format!("<{name}/>"))), Vec::<String>::new(), "nothing is lost");
     }
+    let instead = help(&with("<quorumd label='qdisk'/>"));
+    assert!(instead.as_ref().is_some_and(|it| it.contains("belay witness init --vote PATH")), "{instead:?}");
     for name in ["events", "ip"] {
         let text = with_rm(&format!("<{name} a='1'><inner b='2'/></{name}>"));
         assert_eq!(found(&text), [format!("8:5: warning: <{name}> is not used by Belay yet")]);

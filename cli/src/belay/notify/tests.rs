@@ -112,6 +112,24 @@ fn all(hosts: &mut [Host], seconds: u64, events: &[HistoryEvent], cluster: &What
 }
 
 #[test]
+fn a_message_tells_a_host_that_was_cut_off_from_one_that_was_silent() {
+    for (name, words) in [
+        (EventName::HostStillWrites, "node1 was cut off, and still wrote to the storage."),
+        (EventName::HostIsSilent, "node1 was silent everywhere, also on the storage."),
+    ] {
+        let mut cluster = cluster();
+        let mut hosts = [2, 3].map(|id| Host::new(id, &cluster));
+        let mut events = fail(&mut cluster, &[1]);
+        // The prediction has no witness, so the event of the heartbeat is added to it.
+        let lost = events.iter().find(|event| event.name == Some(EventName::HostLost)).unwrap().clone();
+        let id = EventId { part: u32::MAX, ..events.last().unwrap().id };
+        events.push(HistoryEvent { id, name: Some(name), cause: Some(lost.id), ..lost });
+        let messages = all(&mut hosts, 600, &events, &cluster);
+        assert!(messages[0].1.text.contains(words), "{messages:#?}");
+    }
+}
+
+#[test]
 fn the_loss_of_a_host_with_its_vms_is_one_message_from_one_host() {
     let mut cluster = cluster();
     let mut hosts = [1, 2, 3, 4, 5].map(|id| Host::new(id, &cluster));

@@ -88,6 +88,7 @@ mod tests {
         ] {
             let said = said(&[1, 1], &format!("{TWO_NODE}{setting}"));
             assert!(said.contains(&format!("between the hosts fails, {survivor} fences the other")), "{said}");
+            assert!(said.ends_with("belay witness init --vote PATH"), "{said}");
         }
         let decided = said(&[1, 1], &format!("{TWO_NODE}<qdevice host='third'/>"));
         assert_eq!(decided, "This cluster of 2 hosts survives the loss of one host.");
