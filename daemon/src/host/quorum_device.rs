@@ -11,7 +11,7 @@ pub(super) fn findings(host: &Host) -> Vec<Finding> {
     confirm_after_delay(|| Vec::from_iter(look().or_else(|| former_device(host))))
 }
 
-/// Corosync accepts only one device, and `corosync-qdevice` stays registered after a reload that has removed it.
+/// Corosync accepts only one device, and `corosync-qdevice` stays registered after a reload that has replaced it.
 fn former_device(host: &Host) -> Option<Finding> {
     let model = host.output(&["corosync-cmapctl", "-g", "quorum.device.model"])?;
     let is_in_the_way = model.split_whitespace().last() == Some(DEVICE_MODEL)

@@ -17,7 +17,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let debian_12 = first_days("new_user", || Session::begin("host"));
+    let debian_12 = first_days("new_user", || Session::begin("host"))
+        .scene("two hosts with a tie-breaker renew their secrets, and a third one joins and leaves", with_tie_breaker);
     let first_vm = Suite::new("first_vm", || on_this_system(&["node1", "node2"]))
         .after_each(|user, _| never_twice(user))
         .scene("three commands protect a VM", |user| three_commands(user).and_then(|()| killed_vm_returns(user)));
@@ -376,6 +377,41 @@ fn leaves_and_joins(user: &Session) -> Result<()> {
     })?;
     renewal(&user.lab, &user.watch)?;
     joins(third, first, user)
+}
+
+/// The vote has no effect while there are three hosts, and counts again afterwards.
+fn with_tie_breaker(user: &Session) -> Result<()> {
+    let [first, second, third] = user.hosts()?;
+    let both_write = || {
+        let works = || first.run("belay witness status").ok().filter(|it| it.ok() && !it.stdout.contains("invalid"));
+        until("both hosts write heartbeats", PATIENCE, works).map(drop)
+    };
+    let key = |host: &Host| host.must("grep -o '\"key\":\"[0-9a-f]*' /var/lib/belay/witness.json | head -1");
+    let said = user.types(third, "belay leave", &["y"])?;
+    anyhow::ensure!(said.contains("a tie-breaker makes two hosts safer"), "{said}");
+    status_shows(first, |status| status.contains("2 of 2 members online"))?;
+    user.types(first, &format!("belay witness init --vote {}", guest::SHARED), &["y"])?;
+    let old_key = key(first)?;
+    anyhow::ensure!(user.types(first, "belay renew --yes", &[])?.contains("the key of the tie-breaker"));
+    until("the key is replaced", PATIENCE, || {
+        key(first).ok().filter(|new| *new != old_key && key(second).is_ok_and(|it| it == *new))
+    })?;
+    both_write()?;
+
+    joins(third, first, user)?;
+    status_shows(first, |status| status.contains("3 of 3 members online"))?;
+    anyhow::ensure!(
+        !first.must("belay witness status || true")?.contains("(tie-breaker)"),
+        "three hosts have a tie-breaker"
+    );
+    user.types(third, "belay leave", &["y"])?;
+    status_shows(first, |status| status.contains("2 of 2 members online"))?;
+    both_write()?;
+    let lost = user.lab.host(&until("web1 runs", PATIENCE, || user.watch.running("web1"))?.0.host)?;
+    lost.power_cut()?;
+    let elsewhere = || user.watch.running("web1").filter(|copy| copy.host != lost.name);
+    let winner = user.lab.host(&until("web1 runs elsewhere", PATIENCE, elsewhere)?.0.host)?;
+    winner.must("corosync-quorumtool -s | grep 'Quorate Qdevice'").map(drop)
 }
 
 fn new_hardware(user: &Session) -> Result<()> {

@@ -190,7 +190,13 @@ fn third_machine(cluster: &Cluster) -> Result<()> {
     eprintln!("   the end of that machine is an alarm after {:.2} s", took.as_secs_f64());
     let problems = first.run_within("belay doctor --wait 100s", PATIENCE)?.stdout;
     ensure!(problems.contains("the quorum device on 10.77.0.13 gives it no vote"), "{problems}");
-    cluster.configure(first, "s,<qdevice[^>]*>,,")?;
+    // `corosync-qdevice` exits when its vote is removed, but not when the same edit gives a vote to a witness.
+    first.must(&format!("belay witness init {SHARED} --yes"))?;
+    cluster.configure(first, r#"s,<qdevice[^>]*>,,; s,<cman[^>]*>,,; s,<witness ,&vote="1" ,"#)?;
+    let problems = || first.run_within("belay doctor --wait 100s", PATIENCE).map(|it| it.stdout).unwrap_or_default();
+    let is_named = || problems().contains("systemctl disable --now corosync-qdevice").then_some(());
+    until("the doctor names the former device", PATIENCE, is_named).with_context(problems)?;
+    first.must("belay witness remove --yes")?;
     pair.iter().try_for_each(|host| host.must("systemctl disable --now corosync-qdevice").map(drop))
 }
 

@@ -78,18 +78,9 @@ const ROTATING: &[Group] = &[
         )
     },
     with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/", "lab/witness/"]),
-    with_hosts(
-        "membership",
-        &["tools", "qdevice"],
-        &[
-            "lab/two_hosts/",
-            "lab/tie_breaker/",
-            "lab/hosts/",
-            "lab/real_cluster/",
-            "engine/unit/node::replica::claim::",
-        ],
-    ),
+    with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/vanished_target/"]),
+    with_hosts("tie-breaker", &["tools"], &["lab/tie_breaker", "engine/unit/node::replica::claim::"]),
     with_hosts(
         "guests",
         &["tools"],
@@ -103,7 +94,7 @@ const ROTATING: &[Group] = &[
         "release",
         &["tools", "releases"],
         &[
-            "lab/upgrade/",
+            "lab/upgrade",
             "lab/calls",
             "lab/interfaces/",
             "engine/random_entries/release::",

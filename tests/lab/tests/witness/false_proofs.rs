@@ -64,6 +64,7 @@ pub(super) fn administrator(cluster: &Cluster) -> Result<()> {
     // Its daemon would hand the guest over.
     host.must("systemctl stop belayd")?;
     shows(first, EVENTS, "could not fence h4")?;
+    shows(first, &format!("belay why vm:{vm}"), "is in an unknown state on h4")?;
     refuses(host, "belay vm permit web1 --yes-i-am-sure --ignore-running-hosts", "still write their heartbeats")?;
     refuses(first, "belay node remove h4 --yes", STILL_WRITES)?;
     refuses(first, "belay ack-fence h4 --yes-i-am-sure", STILL_WRITES)?;

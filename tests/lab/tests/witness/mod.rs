@@ -14,10 +14,15 @@ use libtest_mimic::Trial;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
+const LUN: &str = "/dev/san/witness";
 const EVENTS: &str = "belay events --last 5000";
 
 pub(crate) fn tests() -> Vec<Trial> {
-    Suite::new("witness", boot)
+    let slow = Suite::new("slow_witness", || boot_hosts("debug", 3))
+        .ignored()
+        .after_each(|cluster, _| cluster.check_guests())
+        .scene("a witness that was deleted is replaced, and one that is garbled too", storage::replaced);
+    let usual = Suite::new("witness", || boot_hosts("debug", 4))
         .after_each(|cluster, _| cluster.check_guests())
         .step("a witness appears beside the disks without any setting", storage::appears)
         .scene("a dead host is silent everywhere, and a host that is cut off is fenced", false_proofs::true_proofs)
@@ -28,18 +33,27 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("witness init overwrites no data, and a LUN vetoes a wrong BMC", storage::lun)
         .scene("no confirmation, removal or permit counts against a heartbeat", false_proofs::administrator)
         .scene("a watchdog that does not reset its host is no proof", false_proofs::watchdog)
-        .scene("a backup is not restored while the old hosts write", false_proofs::restore)
-        .tests()
+        .scene("a backup is not restored while the old hosts write", false_proofs::restore);
+    [usual, slow].into_iter().flat_map(Suite::tests).collect()
 }
 
-fn boot() -> Result<Cluster> {
+/// Boots up to four hosts, each with a guest, and an empty LUN.
+fn boot_hosts(build: &'static str, count: usize) -> Result<Cluster> {
     let hosts = ["h1", "h2", "h3", "h4"].map(|name| (name, "off"));
-    Cluster::boot_after("debug", &hosts, &["web1", "web2", "web3", "web4"].map(Guest::new), |lab| {
+    let guests = ["web1", "web2", "web3", "web4"].map(Guest::new);
+    Cluster::boot_after(build, &hosts[..count], &guests[..count], |lab| {
         let folder = tempfile::tempdir()?;
         let lun = folder.path().join(device::FILE);
         std::fs::File::create(&lun)?.set_len(8 << 20)?;
         lab.share(&lun)
     })
+}
+
+/// Gives the LUN the stable name [`LUN`] on all hosts, as udev would.
+fn link_lun(cluster: &Cluster) -> Result<()> {
+    let link = format!("L {LUN} - - - - {}", device::PATH);
+    let command = format!("echo '{link}' >/etc/tmpfiles.d/lun.conf && systemd-tmpfiles --create lun.conf && sync");
+    cluster.lab.hosts().iter().try_for_each(|host| host.must(&command).map(drop))
 }
 
 /// Waits until all hosts are members, all guests run, and all hosts see each other's heartbeats.

@@ -1,6 +1,6 @@
 //! Where witnesses come from, and what happens when they break.
 
-use super::{PATIENCE, false_proofs, refuses, settled, shows};
+use super::{LUN, PATIENCE, false_proofs, link_lun, refuses, settled, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
@@ -58,22 +58,33 @@ pub(super) fn damaged(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn lun(cluster: &Cluster) -> Result<()> {
-    const LINK: &str = "/dev/san/witness";
-    let (first, disk) = (cluster.host("h1")?, device::PATH);
-    for host in cluster.lab.hosts() {
-        host.must(&format!(
-            "echo 'L {LINK} - - - - {disk}' >/etc/tmpfiles.d/lun.conf && systemd-tmpfiles --create lun.conf"
-        ))?;
+/// Each replacement takes five minutes.
+pub(super) fn replaced(cluster: &Cluster) -> Result<()> {
+    settled(cluster)?;
+    let (host, before) = (cluster.host("h1")?, cluster.processes()?);
+    for damage in ["rm ", "dd if=/dev/urandom bs=64k count=1 conv=notrunc of="] {
+        let old = file(host)?;
+        host.must(&format!("{damage}{old}"))?;
+        shows(host, ALARMS, "witness-fails")?;
+        until("only a new witness is left", 5 * PATIENCE, || file(host).ok().filter(|now| !now.contains(&old)))?;
+        settled(cluster)?;
+        shows(host, ALARMS, "none")?;
     }
-    let init = format!("belay witness init {LINK} --yes");
+    ensure!(cluster.processes()? == before && cluster.fenced() == 0, "a guest or a host was touched");
+    Ok(())
+}
+
+pub(super) fn lun(cluster: &Cluster) -> Result<()> {
+    let (first, disk) = (cluster.host("h1")?, device::PATH);
+    link_lun(cluster)?;
+    let init = format!("belay witness init {LUN} --yes");
     refuses(first, &format!("belay witness init {disk} --yes"), "/dev/disk/by-id")?;
     refuses(first, "belay witness init /root --yes", "not on a shared file system")?;
     first.must(&format!("echo data | dd of={disk} bs=1M seek=7 conv=fsync && cp {disk} /root/before"))?;
     refuses(first, &init, "it holds data, beginning at byte 7340032")?;
     first.must(&format!("cmp {disk} /root/before && dd if=/dev/zero of={disk} bs=1M count=8 conv=fsync"))?;
     let said = first.must(&init)?;
-    ensure!(said.contains(&format!("{LINK}\n  heartbeats from h1, h2, h3, h4\n")), "{said}");
+    ensure!(said.contains(&format!("{LUN}\n  heartbeats from h1, h2, h3, h4\n")), "{said}");
     ensure!(first.must(&init)?.contains("already"));
 
     // Without the automatic witness, only the LUN shows that the host is running.
