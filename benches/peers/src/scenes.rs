@@ -47,7 +47,7 @@ pub(crate) fn play_all(site: &Site, measurements: &mut Measurements) -> Result<(
 /// The only scene of a cluster without fence devices.
 pub(crate) fn play_watchdog(site: &Site, measurements: &mut Measurements) -> Result<()> {
     if site.manager == Manager::Belay {
-        belay::wait_until_armed(site.witness())?;
+        belay::wait_until_armed(site.survivor())?;
     }
     measurements.add(site.manager, site.vms.len(), What::Busy, machine::wait_until_calm()?)?;
     measurements.add(site.manager, site.vms.len(), What::WatchdogOnly, lost_host(site, Host::power_cut)?)
@@ -60,7 +60,7 @@ fn cpu(site: &Site) -> Result<f64> {
         Manager::Pacemaker => pacemaker::SERVICE,
     };
     if site.manager == Manager::Belay {
-        belay::wait_for_checks(site.witness())?;
+        belay::wait_for_checks(site.survivor())?;
     }
     let used = || Ok::<_, anyhow::Error>(site.home().cpu_time(manager)? + site.home().cpu_time("libvirtd")?);
     let (start, before) = (Instant::now(), used()?);

@@ -74,7 +74,7 @@ impl Site {
     fn start(&self) -> Result<()> {
         self.lab.power_on()?;
         if self.manager == Manager::Pacemaker {
-            pacemaker::configure(self.witness())?;
+            pacemaker::configure(self.survivor())?;
         }
         self.wait_for_rest()
     }
@@ -84,8 +84,8 @@ impl Site {
         &self.lab.hosts()[0]
     }
 
-    /// Another host.
-    pub(crate) fn witness(&self) -> &Host {
+    /// A host that outlasts the failures.
+    pub(crate) fn survivor(&self) -> &Host {
         &self.lab.hosts()[1]
     }
 
@@ -99,8 +99,8 @@ impl Site {
         until("all VMs run on the first host", PATIENCE, || {
             let at_home = |vm: &String| self.watch.running(vm).is_some_and(|copy| copy.host == self.home().name);
             let rests = || match self.manager {
-                Manager::Belay => belay::rests(self.witness(), &self.vms),
-                Manager::Pacemaker => pacemaker::rests(self.witness()),
+                Manager::Belay => belay::rests(self.survivor(), &self.vms),
+                Manager::Pacemaker => pacemaker::rests(self.survivor()),
             };
             (self.vms.iter().all(at_home) && rests()).then_some(())
         })
@@ -115,7 +115,7 @@ impl Site {
             // Belay returns no VMs to a host that keeps crashing. It counts the crash some seconds after the host has
             // joined.
             until("VMs return to the first host", PATIENCE, || {
-                self.witness().run(&format!("belay node trust {}; sleep 1", HOSTS[0])).ok()?;
+                self.survivor().run(&format!("belay node trust {}; sleep 1", HOSTS[0])).ok()?;
                 (self.watch.on(HOSTS[0]).len() == self.vms.len()).then_some(())
             })?;
         }

@@ -55,7 +55,7 @@ pub(crate) fn measure(build: &'static str, _: Option<Manager>) -> Result<String>
 }
 
 fn failover(site: &Site, witness: Witness) -> Result<[f64; 2]> {
-    let host = site.witness();
+    let host = site.survivor();
     host.must(if witness == Witness::Off { "belay witness disable --yes" } else { "belay witness enable --yes" })?;
     if witness != Witness::Off {
         until("all hosts write heartbeats", PATIENCE, || host.must("belay witness status").ok())?;

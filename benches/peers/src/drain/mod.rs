@@ -68,7 +68,7 @@ pub(crate) fn measure(build: &'static str, only: Option<Manager>) -> Result<Stri
 
 fn play(site: &Site, column: &mut Column, cpu: &mut Vec<f64>) -> Result<()> {
     if site.manager == Manager::Belay {
-        belay::wait_for_checks(site.witness())?;
+        belay::wait_for_checks(site.survivor())?;
     }
     for (load, runs, series) in [(Load::Idle, IDLE_RUNS, &mut column.idle), (Load::Busy, BUSY_RUNS, &mut column.busy)] {
         for _ in 0..runs {

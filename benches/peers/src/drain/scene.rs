@@ -83,7 +83,7 @@ fn set_maintenance(site: &Site, on: bool) -> Result<()> {
         (Manager::Belay, false) => format!("belay maintenance {host} --off"),
         (Manager::Pacemaker, _) => format!("crm_attribute --node {host} --name standby --update {on}"),
     };
-    site.witness().must(&command).map(drop)
+    site.survivor().must(&command).map(drop)
 }
 
 /// Since when each VM has only one process, on another host than the first.

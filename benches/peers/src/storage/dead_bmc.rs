@@ -12,13 +12,13 @@ use belay_lab::until;
 pub(super) fn measure(build: &'static str) -> Result<String> {
     eprintln!("── a BMC that dies with its host");
     let site = Site::boot(Manager::Belay, build, 1, Fencing::Bmc)?;
-    site.witness().must("belay fence-device fallback watchdog --yes")?;
-    belay::wait_for_checks(site.witness())?;
+    site.survivor().must("belay fence-device fallback watchdog --yes")?;
+    belay::wait_for_checks(site.survivor())?;
     let times = series(|| {
         site.home().silence_bmc(false)?;
         site.restore_home()?;
         until("all watchdogs are armed", PATIENCE, || {
-            site.witness().must("belay status --json").ok().filter(|status| !status.contains("BMC alone"))
+            site.survivor().must("belay status --json").ok().filter(|status| !status.contains("BMC alone"))
         })?;
         machine::wait_until_calm()?;
         site.home().silence_bmc(true)?;

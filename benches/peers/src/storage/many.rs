@@ -25,7 +25,7 @@ pub(super) fn measure(build: &'static str) -> Result<String> {
 
 fn after_fencing(build: &'static str) -> Result<Vec<f64>> {
     let site = Site::boot(Manager::Belay, build, VMS, Fencing::Bmc)?;
-    belay::wait_for_checks(site.witness())?;
+    belay::wait_for_checks(site.survivor())?;
     series(|| {
         site.restore_home()?;
         machine::wait_until_calm()?;
@@ -33,7 +33,7 @@ fn after_fencing(build: &'static str) -> Result<Vec<f64>> {
         let end = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64();
         // The hosts share this machine's clock.
         let journal = "journalctl --unit=belayd --output=short-unix --lines=1 --quiet BELAY_EVENT=host-fenced";
-        let line = site.witness().must(journal)?;
+        let line = site.survivor().must(journal)?;
         Ok(end - line.split(' ').next().unwrap_or_default().parse::<f64>().context("no fencing is in the journal")?)
     })
 }

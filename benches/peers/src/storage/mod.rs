@@ -70,7 +70,7 @@ pub(crate) fn measure(build: &'static str, only: Option<Manager>) -> Result<Stri
 
 fn play(site: &Site, column: &mut Column, busy: &mut Vec<f64>) -> Result<()> {
     if site.manager == Manager::Belay {
-        belay::wait_for_checks(site.witness())?;
+        belay::wait_for_checks(site.survivor())?;
     }
     let mut add = |series: &mut [Vec<f64>], pause, fail: &dyn Fn() -> Result<()>| {
         site.restore_home()?;
