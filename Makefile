@@ -89,9 +89,9 @@ distributions: ## the packages on Debian 13, with virtqemud, with rpm, and with 
 	tests/fresh/host trixie
 	tests/fresh/modular
 	$(LAB) --ignored distributions/
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs storage:lvm storage:drbd patch-ceph
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs witness storage:lvm storage:drbd patch-ceph
 machines: MACHINES_13 ?= storage:lvm gfs2
-machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, LVM and DRBD (slow; CI does not run it)
+machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, the witness, LVM and DRBD (slow; CI does not run it)
 ## MACHINES: the tests on the Debian of this machine. MACHINES_13: those on Debian 13
 # The namespaces keep all packets inside, and end everything with the test.
 	@packaging/install-prerequisites machines
@@ -111,6 +111,7 @@ slow-tests: ## the scenes of the lab that mostly wait, and those that test the l
 	$(LAB) --ignored slow_hangs/
 	$(LAB) --ignored slow_disks/
 	$(LAB) --ignored slow_reboot/
+	$(LAB) --ignored slow_witness/
 silence: MINUTES ?= 122
 silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.txt (MINUTES=122; CI does not run it)
 	@packaging/install-prerequisites test
