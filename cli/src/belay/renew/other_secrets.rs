@@ -73,7 +73,9 @@ pub(super) fn list(cluster: &Cluster, made: Made) -> Vec<ManualSecret> {
         add("the certificate for the quorum device".to_owned(), None);
     }
     if let Some(witness) = cluster.voting_witness() {
-        let command = format!("belay witness remove && belay witness init --vote {}", word(&witness.path));
+        // A vote cannot be turned on while the sum of the hosts' votes is odd.
+        let vote = if cluster.tie_breaker().is_some() { " --vote" } else { "" };
+        let command = format!("belay witness remove && belay witness init{vote} {}", word(&witness.path));
         add("the key of the tie-breaker".to_owned(), Some(command));
     }
     add("its access to the storage, and the passwords and TPM keys in the VMs' definitions".to_owned(), None);
