@@ -55,6 +55,10 @@ impl CorosyncConf {
             || self.get("totem.secauth") == Some("on") && is_on("totem.crypto_hash").is_none()
     }
 
+    fn has_witness_device(&self) -> bool {
+        self.get("quorum.device.model") == Some(DEVICE_MODEL)
+    }
+
     pub(super) fn is_example(&self) -> bool {
         let loopback = |node: &BTreeMap<String, String>| {
             let address = node.get("ring0_addr").and_then(|address| address.parse::<IpAddr>().ok());
@@ -67,11 +71,11 @@ impl CorosyncConf {
 /// Whether a `corosync.conf` has the quorum device through which a witness votes.
 #[must_use]
 pub fn has_witness_device(corosync_conf: &str) -> bool {
-    CorosyncConf::read(corosync_conf).get("quorum.device.model") == Some(DEVICE_MODEL)
+    CorosyncConf::read(corosync_conf).has_witness_device()
 }
 
 fn tie_breaker_differences(cluster: &Cluster, written: &CorosyncConf) -> Vec<String> {
-    match (cluster.tie_breaker().is_some(), written.get("quorum.device.model") == Some(DEVICE_MODEL)) {
+    match (cluster.tie_breaker().is_some(), written.has_witness_device()) {
         (false, false) => Vec::new(),
         (false, true) => vec![format!("it has a quorum device of the model {DEVICE_MODEL}, but no witness has a vote")],
         (true, false) => {
