@@ -34,8 +34,8 @@ pub(crate) fn warn(socket: &Path, console: &mut Console) {
     let Ok(status) = status_at(socket) else { return };
     let [first, second] = configured(&status)[..] else { return };
     let (here, other) = if first.local { (first, second) } else { (second, first) };
-    // A host that has never joined has no older state to continue with.
     let has_tie_breaker = status.witnesses.iter().any(|witness| witness.votes);
+    // A host that has never joined has no older state to continue with.
     if !other.online && other.state != MemberState::Unknown && !has_tie_breaker {
         let (here, other) = (&here.name, &other.name);
         console.print_error(&format!(

@@ -67,7 +67,9 @@ fn describe(context: &Context, detail: &EventDetail) -> String {
                     format!("method {method} says that it is off: check whether another machine has lost its power")
                 }
                 Vetoed::Watchdog => "its watchdog should have reset it".to_owned(),
-                Vetoed::Administrator(user) => format!("{user} confirmed that it is down, so that was refused"),
+                Vetoed::Administrator(user) => {
+                    format!("{user} confirmed that it is down: that confirmation was refused")
+                }
             };
             format!("{host} still writes to the storage, although {although}")
         }

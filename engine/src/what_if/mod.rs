@@ -152,8 +152,9 @@ impl WhatIf {
 
     fn new(online: BTreeSet<NodeId>, mut state: State) -> Self {
         let overview = state.overview();
-        let is_known = state.has_tie_breaker() && !overview.context.witnesses.is_unused();
-        let cannot_claim = online.iter().copied().filter(|host| is_known && !overview.could_claim(&[*host])).collect();
+        // A state that was itself simulated has no reports about the witness, which is then assumed to work.
+        let has_reports = state.has_tie_breaker() && !overview.context.witnesses.is_unused();
+        let cannot_claim = online.iter().copied().filter(|id| has_reports && !overview.could_claim(&[*id])).collect();
         state.drop_planned_work();
         let world = World::of(&state);
         let (inventories, events) = (BTreeMap::new(), Vec::new());
