@@ -240,6 +240,16 @@ fn make_test_builds_only_the_debug_programs_and_their_packages() {
     assert_eq!(Vec::from_iter(builds), ["build/faults/faults", "build/packages", "build/programs", "build/tests"]);
 }
 
+/// A missing need goes unnoticed wherever an earlier run has left the build behind.
+#[test]
+fn each_comparison_with_a_release_waits_for_its_build() {
+    for group in groups::all().filter(|group| group.prerequisites.contains(&"releases")) {
+        for prefix in group.tests {
+            assert!(plan::needs(prefix).any(|build| build.starts_with("build/release")), "{prefix}");
+        }
+    }
+}
+
 #[test]
 fn ci_reaches_each_piece_with_some_commit() {
     let of_commits = (0..100).flat_map(|number| groups::of_commit(&format!("{number:07x}")).unwrap());
