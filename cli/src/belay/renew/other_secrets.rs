@@ -138,4 +138,19 @@ mod tests {
         let none = listed(Made { corosync_key: false, libvirt: false });
         assert!(none.contains("corosync's key") && none.contains("tls_allowed_dn_list"), "{none}");
     }
+
+    #[test]
+    fn the_advice_for_the_witness_gives_it_a_vote_only_where_that_is_accepted() {
+        let advice = |hosts: u32| {
+            let nodes: String = (1..=hosts).map(|id| format!(r#"<clusternode name="n{id}" nodeid="{id}"/>"#)).collect();
+            let witness = format!(r#"<witness path="/w" id="{}" vote="1"/>"#, "01".repeat(16));
+            let text = format!(
+                r#"<cluster name="c" config_version="1">{witness}<clusternodes>{nodes}</clusternodes></cluster>"#
+            );
+            let cluster = belay_config::read("cluster.conf", &text).cluster.expect("a cluster");
+            serde_json::to_string(&list(&cluster, Made { corosync_key: true, libvirt: true })).expect("JSON")
+        };
+        assert!(advice(2).contains("belay witness init --vote /w"), "{}", advice(2));
+        assert!(advice(3).contains("belay witness init /w"), "{}", advice(3));
+    }
 }
