@@ -105,6 +105,15 @@ impl Lab {
         found.ok_or_else(|| anyhow::anyhow!("the lab has no host {name}"))
     }
 
+    /// The cluster's status as this host shows it, while hosts may be rebooting. `None` if it does not answer.
+    #[must_use]
+    pub fn status_between_reboots(&self, host: &Host) -> Option<serde_json::Value> {
+        // The lab boots a host again only when it looks at it.
+        self.hosts.iter().for_each(|host| drop(host.leader()));
+        std::thread::sleep(Duration::from_millis(300));
+        serde_json::from_str(&host.run("belay status --json").ok()?.stdout).ok()
+    }
+
     /// The requests that a host's BMC received, in order.
     #[must_use]
     pub fn bmc(&self, host: &str) -> Vec<Call> {

@@ -125,10 +125,7 @@ pub(super) fn patch(site: &Site) -> Result<()> {
     user.watch.migrating("web1");
     user.types(first, "belay patch --watch 1s --no-wait", &["y"])?;
     until("the run ends", WHOLE_PATCH_RUN, || {
-        // The lab boots a host again only when it looks at it.
-        user.lab.hosts().iter().for_each(|host| drop(host.leader()));
-        std::thread::sleep(Duration::from_secs(1));
-        let status: serde_json::Value = serde_json::from_str(&first.run("belay status --json").ok()?.stdout).ok()?;
+        let status = user.lab.status_between_reboots(first)?;
         (status.get("patch")?["state"] != "running").then_some(())
     })?;
     user.watch.migrated("web1");

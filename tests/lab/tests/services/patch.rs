@@ -87,10 +87,7 @@ pub(super) fn all_hosts(stage: &Stage) -> Result<()> {
 }
 
 fn run_at(stage: &Stage, host: &Host) -> Option<Value> {
-    // The lab boots a host again only when it looks at it.
-    stage.hosts().iter().for_each(|host| drop(host.leader()));
-    std::thread::sleep(Duration::from_millis(300));
-    serde_json::from_str::<Value>(&host.run("belay status --json").ok()?.stdout).ok()?.get("patch").cloned()
+    stage.cluster.lab.status_between_reboots(host)?.get("patch").cloned()
 }
 
 fn is_upgraded(host: &Host) -> Result<bool> {

@@ -83,10 +83,7 @@ pub(super) fn patch(cluster: &Cluster) -> Result<()> {
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
     both[0].must("belay patch --watch 1s --yes --no-wait")?;
     until("the run ends", 5 * PATIENCE, || {
-        // The lab boots a host again only when it looks at it.
-        both.iter().for_each(|host| drop(host.leader()));
-        std::thread::sleep(Duration::from_secs(1));
-        let status: serde_json::Value = serde_json::from_str(&both[0].run("belay status --json").ok()?.stdout).ok()?;
+        let status = cluster.lab.status_between_reboots(both[0])?;
         (status["quorate"] == true && status.get("patch")?["state"] != "running").then_some(())
     })?;
     ensure!(both[0].must("belay patch --follow")?.contains("Patched: "));
