@@ -57,10 +57,10 @@ impl Sim {
         }
         let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
         let running: Vec<_> = running.collect();
-        // Without a network, watchdogs reset all hosts, and one of two hosts fences the other, because it cannot
-        // tell a dead switch from a dead link. Both are documented exceptions to L5, so they get no switch reboot.
-        let goes_on_alone = self.shape.two_node || self.shape.tie_breaker && self.hosts.len() == 2;
-        let survives_switch = self.shape.watchdogs.is_empty() && !goes_on_alone;
+        // Without a network, watchdogs reset all hosts. And a host that has quorum alone fences the others: corosync
+        // and the witness show it the same after a dead switch as after a partition, whose failover must not wait for
+        // `quorum_grace`. Both are documented exceptions to L5, so these clusters get no switch reboot here.
+        let survives_switch = self.shape.watchdogs.is_empty() && !self.shape.lets_one_host_go_on();
         let kinds = Vec::from_iter(FAULTS.into_iter().filter(|kind| *kind != Fault::SwitchReboots || survives_switch));
         let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&kinds)) else { return true };
         let (Ok(service), true) = (service_of(&guest), self.newest_protocol.has(FeatureGate::FencingIsWeighed)) else {
