@@ -188,8 +188,13 @@ impl Sim {
             let alarms = h.daemon.as_ref().map(|daemon| daemon.node.status(self.now_of(h.id)).alarm_details);
             alarms.is_some_and(|alarms| alarms.iter().any(|alarm| alarm.is(AlarmKind::WitnessRefuses)))
         };
+        // An isolated host is a half too. If it has won, it may have fenced the other half, which then has no alarm.
+        let has_won = |h: &Host| {
+            self.broken.get(&h.id) == Some(&LastingFault::Network)
+                && h.daemon.as_ref().is_some_and(|it| it.node.quorate())
+        };
         self.newest_state().is_some_and(|state| state.place_of_vote(NodeId(1)).is_some())
-            && !self.hosts.values().any(is_refused)
+            && !self.hosts.values().any(|h| is_refused(h) || has_won(h))
     }
 
     fn works_meanwhile(&mut self, lasting: &mut LastingFaults) -> bool {
