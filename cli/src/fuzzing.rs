@@ -36,3 +36,9 @@ pub fn witness_records_in(bytes: &[u8]) -> usize {
     let beats = (0..SLOTS).filter(|slot| matches!(read_heartbeat(&Key([7; 32]), id, *slot, bytes), Slot::Beat(..)));
     beats.count() + usize::from(votes)
 }
+
+/// Reads these bytes as the content of a signed record of a witness, and returns how many kinds of record accept them.
+#[must_use]
+pub fn witness_kinds_if_signed(bytes: &[u8]) -> usize {
+    crate::shared::witness::layout::kinds_if_signed(bytes)
+}

@@ -54,7 +54,7 @@ pub const TARGETS: &[Target] = &[
     target("fence_agents", "what fence agents print, and their metadata", fence::output),
     target("domain_xml", "a domain's definition", definition::read),
     target("store", "a store whose file or rows are not what was written", store::open),
-    target("witness", "the header and the heartbeats of a witness on the shared storage", witness::read),
+    target("witness", "the header and the records of a witness on the shared storage", witness::read),
     target("command_lines", "command lines of clustat, clusvcadm and belay", commands::read),
     target("scenario", "scenario files of the simulator", scenario::read),
     target("words", "lengths of time, amounts of memory, names, ids, codes", words::read),

@@ -6,4 +6,5 @@ pub(crate) fn read(bytes: &[u8]) {
     for witness in [bytes, &filled] {
         assert_eq!(belay_cli::fuzzing::witness_records_in(witness), 0, "a record was accepted without the key");
     }
+    assert!(belay_cli::fuzzing::witness_kinds_if_signed(bytes) <= 1, "a record was read as two kinds");
 }
