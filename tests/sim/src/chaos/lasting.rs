@@ -188,7 +188,9 @@ impl Sim {
             let alarms = h.daemon.as_ref().map(|daemon| daemon.node.status(self.now_of(h.id)).alarm_details);
             alarms.is_some_and(|alarms| alarms.iter().any(|alarm| alarm.is(AlarmKind::WitnessRefuses)))
         };
-        // An isolated host is a half too. If it has won, it may have fenced the other half, which then has no alarm.
+        // An isolated host is a half too. Both halves see the same partition, so no program could tell which one is
+        // at fault, and once the isolated host has won, quorum for the other one would be a split brain. The winner
+        // may have fenced the loser, which then cannot show its alarm.
         let has_won = |h: &Host| {
             self.broken.get(&h.id) == Some(&LastingFault::Network)
                 && h.daemon.as_ref().is_some_and(|it| it.node.quorate())
