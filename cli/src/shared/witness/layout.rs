@@ -241,8 +241,8 @@ fn parse_vote(mut fields: Fields<'_>, kind: u32) -> Option<Record> {
     Some(Record::Claim(Claim { ballot, voters, base }))
 }
 
-/// Counts the kinds of record as which these bytes would be read if they were signed. This is for the fuzzer, which
-/// cannot get past the signature.
+/// Gives these bytes to the parser of each kind of record, and returns how many accept them. This is only for the
+/// fuzzer, which cannot forge a signature.
 pub(crate) fn kinds_if_signed(bytes: &[u8]) -> usize {
     let fields = || Fields(bytes.get(..SIGNED).unwrap_or(bytes));
     let votes = [BALLOT, CLAIM].into_iter().filter_map(|kind| parse_vote(fields(), kind));
