@@ -3,16 +3,19 @@
 mod changes;
 mod failures;
 mod outdated;
+mod rebuild;
 
 use super::{PATIENCE, boot_hosts, refuses, settled};
-use anyhow::Result;
+use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
 use belay_lab::{Host, released};
 use libtest_mimic::Trial;
+use serde_json::Value;
 
 const QUORUM: &str = "corosync-quorumtool -s";
+const TAKE_OVER: &str = "belay witness take-over --yes-i-am-sure";
 
 pub(crate) fn tests() -> Vec<Trial> {
     let suite = |name, boot| Suite::new(name, boot).after_each(|cluster: &Cluster, _| cluster.check_guests());
@@ -30,16 +33,16 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("the hosts are split while the vote is turned on and off", changes::splits_meanwhile)
         .scene("belay patch restarts no guest", changes::patch)
         .scene("the vote moves to a LUN, which is overwritten and replaced", changes::lun);
-    let four = suite("tie_breaker_of_four", || boot_hosts("debug", 4)).scene(
-        "each split leaves exactly two hosts, with their guests untouched",
-        |cluster| {
+    let four = suite("tie_breaker_of_four", || boot_hosts("debug", 4))
+        .step("the vote needs a corosync.conf that Belay writes", |cluster| {
             settled(cluster)?;
             let first = cluster.host("h1")?;
             refuses(first, &changes::give_vote(SHARED), "corosync.conf was written by hand")?;
             first.must("belay config corosync --yes")?;
-            changes::turn_on(cluster).and_then(|()| failures::splits(cluster))
-        },
-    );
+            changes::turn_on(cluster)
+        })
+        .scene("each split leaves exactly two hosts, with their guests untouched", failures::splits)
+        .scene("two hosts are rebuilt after the others and the tie-breaker are lost", rebuild::without_tie_breaker);
     let upgraded = suite("upgrade_of_pair", || boot_hosts(released::BUILD, 2))
         .scene("two hosts are split during their upgrade, and get a tie-breaker only on request", changes::upgrade);
     [pair, upkeep, four, upgraded].into_iter().flat_map(Suite::tests).collect()
@@ -47,6 +50,14 @@ pub(crate) fn tests() -> Vec<Trial> {
 
 fn hosts(cluster: &Cluster) -> Result<[&Host; 2]> {
     Ok([cluster.host("h1")?, cluster.host("h2")?])
+}
+
+/// The id of the witness that has the vote, which is also the name of its file.
+fn tie_breaker_id(host: &Host) -> Result<String> {
+    // The command fails while a witness does not work, but still lists all of them.
+    let status: Value = serde_json::from_str(&host.run("belay witness status --json")?.stdout)?;
+    let voting = status["witnesses"].as_array().into_iter().flatten().find(|witness| witness["votes"] == true);
+    voting.and_then(|witness| witness["id"].as_str()).map(str::to_owned).context("no witness has a vote")
 }
 
 fn split_count() -> Result<u32> {

@@ -1,6 +1,6 @@
 //! A host boots alone after the other one has gone on without it.
 
-use super::{QUORUM, hosts};
+use super::{QUORUM, TAKE_OVER, hosts, tie_breaker_id};
 use crate::witness::{EVENTS, PATIENCE, bring_back, refuses, runs_elsewhere, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -9,7 +9,6 @@ use belay_lab::{Host, until};
 use std::time::Duration;
 
 const REFUSED: &str = "the witness shows that h1 went on alone";
-const TAKE_OVER: &str = "belay witness take-over --yes-i-am-sure";
 
 fn witness_changes(host: &Host) -> Result<bool> {
     let sum = format!("cat {SHARED}/.belay-witness/* | cksum");
@@ -63,8 +62,7 @@ pub(super) fn takes_over(cluster: &Cluster) -> Result<()> {
     refuses(second, TAKE_OVER, "h1 still writes its heartbeat")?;
     first.power_cut()?;
     // Only the tie-breaker must be readable.
-    let tie_breaker = second.must("belay witness status --json | grep -o '[0-9a-f]\\{32\\}' | head -1")?;
-    let others = format!("cd {SHARED}/.belay-witness && ls | grep -v {}", tie_breaker.trim());
+    let others = format!("cd {SHARED}/.belay-witness && ls | grep -v {}", tie_breaker_id(second)?);
     second.must(&format!("{others} >/root/others && xargs mv -t /root </root/others"))?;
     eprint!("{}", second.must(TAKE_OVER)?);
     second.must(&format!("cd /root && xargs cp -t {SHARED}/.belay-witness <others"))?;
