@@ -1,14 +1,16 @@
 //! The contract for three real corosync processes in network namespaces, and tests that only corosync needs.
 
 use crate::contract;
-use crate::member::Member;
+use crate::member::{Member, WAIT_AT_MOST};
 use crate::process::{Instruction, Report, RingKind, Role, now_ns};
 use crate::site::Site;
 use crate::stream;
 use belay_lab::netns::{Corosync, Lab, Totem};
+use belay_lab::until;
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -52,6 +54,17 @@ impl Hosts {
     fn kill_corosync(&self, node: u32) {
         self.corosyncs.borrow_mut().remove(&node).expect("it runs");
     }
+
+    fn log(&self, node: u32) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.lab.log(node)).unwrap_or_default()).into_owned()
+    }
+
+    fn has_quorum_device(&self, node: u32) -> bool {
+        let words = self.lab.host(node).expect("one of three").words();
+        let output = Command::new(&words[0]).args(&words[1..]).args(["corosync-quorumtool", "-s"]).output();
+        let status = String::from_utf8(output.expect("package corosync is installed").stdout).expect("it is text");
+        status.lines().any(|line| line.starts_with("Flags:") && line.contains("Qdevice"))
+    }
 }
 
 impl Drop for Hosts {
@@ -61,8 +74,7 @@ impl Drop for Hosts {
             return;
         }
         for node in 1..=3 {
-            let bytes = std::fs::read(self.lab.log(node)).unwrap_or_default();
-            let text = String::from_utf8_lossy(&bytes);
+            let text = self.log(node);
             let lines: Vec<&str> = text.lines().collect();
             println!("---- the end of the log of corosync on node {node} ----");
             println!("{}", lines[lines.len().saturating_sub(LAST_WORDS)..].join("\n"));
@@ -210,18 +222,20 @@ fn the_ring_is_down_until_corosync_runs() {
     member.wait_view(&[1], 0);
 }
 
+/// Waits until the member's latest view has exactly these hosts, and returns its ring.
+fn ring_of(member: &Member, all: &[u32]) -> (u32, u64) {
+    member.wait(&format!("a ring of {all:?}"), |reports| {
+        let latest = reports.iter().rev().find_map(|(_, report)| match report {
+            Report::View { ring, hosts, .. } => Some((*ring, hosts)),
+            _ => None,
+        });
+        latest.filter(|(_, hosts)| *hosts == all).map(|(ring, _)| ring)
+    })
+}
+
 /// corosync announces a new ring to the groups, and then waits for the quorum device before it has installed the ring.
 #[test]
 fn a_member_that_connects_while_corosync_installs_a_ring_gets_that_ring() {
-    let ring_of = |member: &Member, all: &[u32]| {
-        member.wait(&format!("a ring of {all:?}"), |reports| {
-            let latest = reports.iter().rev().find_map(|(_, report)| match report {
-                Report::View { ring, hosts, .. } => Some((*ring, hosts)),
-                _ => None,
-            });
-            latest.filter(|(_, hosts)| *hosts == all).map(|(ring, _)| ring)
-        })
-    };
     let site = Hosts::new();
     let mut first = site.start(1);
     let ring = ring_of(&first, &[1, 2, 3]);
@@ -237,6 +251,34 @@ fn a_member_that_connects_while_corosync_installs_a_ring_gets_that_ring() {
     first.instruct(&Instruction::AnswerAsDevice { ring });
     assert!(ring_of(&late, &[1, 2]) >= ring);
     late.wait_quorum(true);
+}
+
+/// While corosync waits for the quorum device, it answers no other request. If the member made one and only then polled
+/// the device, both would wait for each other until the device's timeout.
+#[test]
+fn the_vote_of_the_witness_does_not_hold_up_a_change_of_membership() {
+    let site = Hosts::new();
+    let mut members = [site.start(1), site.start(2)];
+    let mut change_with_vote = |before: &[u32], change: &dyn Fn(), after: &[u32]| {
+        for member in &mut members {
+            let has_registered = || {
+                member.instruct(&Instruction::Vote { ring: ring_of(member, before) });
+                site.has_quorum_device(member.node).then_some(())
+            };
+            until("the device is registered", WAIT_AT_MOST, has_registered).unwrap();
+        }
+        change();
+        for member in &members {
+            ring_of(member, after);
+            member.wait_quorum(true);
+            let has_withdrawn = || (!site.has_quorum_device(member.node)).then_some(());
+            until("the vote ends with its ring", WAIT_AT_MOST, has_withdrawn).unwrap();
+            assert!(!site.log(member.node).contains("lost contact with quorum device"));
+        }
+    };
+    change_with_vote(&[1, 2, 3], &|| site.kill_corosync(3), &[1, 2]);
+    change_with_vote(&[1, 2], &|| site.start_corosync(3), &[1, 2, 3]);
+    assert!(site.log(1).contains("waiting for quorum device belay"), "corosync has never waited for the device");
 }
 
 /// Belay configures only links 0 and 1, but a hand-written `corosync.conf` can use any number up to 7.

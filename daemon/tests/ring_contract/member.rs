@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// How long a test waits while no message arrives. Long, because the machine may be busy.
-const WAIT_AT_MOST: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_AT_MOST: Duration = Duration::from_secs(60);
 
 /// How many reports are shown when a test waits in vain.
 const LAST_TOLD: usize = 40;

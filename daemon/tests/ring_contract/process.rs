@@ -1,6 +1,7 @@
 //! The process of one member: reads instructions from standard input, and prints the events of its ring as JSON lines.
 
 use belay_proto::NodeId;
+use belay_proto::ring::RingId;
 use belayd::ring::corosync::{self, CorosyncSettings};
 use belayd::ring::local::{self, LocalError, LocalSettings};
 use belayd::ring::{Ring, RingEvent};
@@ -46,6 +47,8 @@ pub(crate) enum Instruction {
     PauseReading(bool),
     /// Answer corosync about this ring, as a quorum device without a vote.
     AnswerAsDevice { ring: (u32, u64) },
+    /// Give corosync the witness's vote in this ring.
+    Vote { ring: (u32, u64) },
 }
 
 /// A report to the test.
@@ -195,6 +198,9 @@ async fn live(role: Role, mut instructions: mpsc::UnboundedReceiver<Instruction>
                 Some(Instruction::AskLinks { to }) => send_report(&Report::Links(corosync::links(NodeId(to)))),
                 Some(Instruction::PauseReading(pause)) => paused = pause,
                 Some(Instruction::AnswerAsDevice { ring }) => answer_as_device(ring),
+                Some(Instruction::Vote { ring: (node, sequence) }) => {
+                    ring.vote_in(Some(RingId { representative: NodeId(node), sequence }));
+                }
                 Some(Instruction::Leave) => {
                     ring.leave().await;
                     send_report(&Report::Left);

@@ -3,20 +3,48 @@
 //! While a device is registered, corosync holds up every change of membership until the device has polled again. So it
 //! is registered only after a win, and is unregistered as soon as corosync refuses a poll because the ring has changed.
 //! If this process dies, the vote expires after `quorum.device.timeout`.
+//!
+//! The device has its own thread, because corosync answers only its vote service while it waits for the poll. Any other
+//! request of the ring's thread blocks until then, so a poll from that thread would come too late.
 
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::ring::RingId;
 use rust_corosync::{CsError, votequorum};
-use std::time::{Duration, Instant};
+use std::io;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread::{Builder, Scope};
+use std::time::Duration;
 
-/// Together with the ring thread's wait for messages, this limits how long the device delays a change of membership.
-const POLL_EVERY: Duration = Duration::from_millis(200);
+/// This limits how long the device delays a change of membership.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+
+/// The handle of the device's thread. When it is dropped, the thread withdraws the vote and exits.
+pub(super) struct Device {
+    wanted: Option<RingId>,
+    changes: Sender<Option<RingId>>,
+}
+
+impl Device {
+    pub(super) fn start<'scope>(scope: &'scope Scope<'scope, '_>) -> io::Result<Self> {
+        let (changes, receiver) = mpsc::channel();
+        Builder::new()
+            .name("quorum-device".to_owned())
+            .spawn_scoped(scope, move || Poller::default().run(&receiver))?;
+        Ok(Self { wanted: None, changes })
+    }
+
+    /// Casts the vote for as long as this ring lasts, or withdraws it. Does not block.
+    pub(super) fn vote_in(&mut self, ring: Option<RingId>) {
+        if std::mem::replace(&mut self.wanted, ring) != ring {
+            // The thread keeps its receiver for as long as this sender exists.
+            let _ = self.changes.send(ring);
+        }
+    }
+}
 
 #[derive(Default)]
-pub(super) struct Device {
+struct Poller {
     registration: Option<Registration>,
-    /// The ring for which the device was last polled, and when.
-    polled: Option<(RingId, Instant)>,
     /// A ring that corosync has left.
     over: Option<RingId>,
     has_warned: bool,
@@ -39,21 +67,25 @@ pub(super) fn connect() -> Result<votequorum::Handle, CsError> {
     })
 }
 
-impl Device {
-    /// A daemon that was killed has left its registration behind, which would shut out any other device. Corosync
-    /// unregisters a device only under its own name, so this cannot affect `corosync-qdevice`.
-    pub(super) fn unregistered() -> Self {
+impl Poller {
+    fn run(mut self, changes: &Receiver<Option<RingId>>) {
+        // A daemon that was killed has left its registration behind, which would shut out any other device. Corosync
+        // unregisters a device only under its own name, so this cannot affect `corosync-qdevice`.
         drop(connect().map(Registration));
-        Self::default()
+        let mut wanted = None;
+        loop {
+            match changes.recv_timeout(if wanted.is_some() { POLL_EVERY } else { Duration::MAX }) {
+                Ok(ring) => wanted = changes.try_iter().last().unwrap_or(ring),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+            self.maintain(wanted);
+        }
     }
 
-    /// Casts the vote in this ring, or withdraws it. Must be called several times a second.
-    pub(super) fn maintain(&mut self, wanted: Option<RingId>) {
+    /// Casts the vote in this ring, or withdraws it.
+    fn maintain(&mut self, wanted: Option<RingId>) {
         let Some(ring) = wanted.filter(|ring| self.over != Some(*ring)) else { return self.registration = None };
-        if self.polled.is_some_and(|(polled, at)| polled == ring && at.elapsed() < POLL_EVERY) {
-            return;
-        }
-        self.polled = Some((ring, Instant::now()));
         match self.poll(ring) {
             Ok(()) | Err(CsError::CsErrTryAgain) => {}
             Err(CsError::CsErrMessageError) => (self.registration, self.over) = (None, Some(ring)),

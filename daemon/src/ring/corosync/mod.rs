@@ -20,6 +20,7 @@ use super::shared::Unsent;
 use super::thread::{Ending, LEAVE_WITHIN, Ring, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Sent};
+use device::Device;
 pub use stats::{Broken, Links, TokenMeter, broken_redundancy, links};
 use std::io;
 use std::os::fd::AsFd;
@@ -103,14 +104,16 @@ fn connect(settings: &CorosyncSettings, worker: &mut RingWorker) -> Ending {
         }
     }
     worker.limit.store(connection.limit().min(MAX_MESSAGE), Ordering::Relaxed);
-    serve(worker, &connection, ViewTracker::new(node))
+    std::thread::scope(|scope| {
+        let device = Device::start(scope).map_err(|error| CorosyncError::Thread(error).to_string())?;
+        serve(worker, &connection, ViewTracker::new(node), device)
+    })
 }
 
-fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTracker) -> Ending {
+fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTracker, mut device: Device) -> Ending {
     let lost = |reason| format!("corosync is gone ({reason})");
     let mut unsent = Unsent::default();
     let mut leaving = None;
-    let mut device = device::Device::unregistered();
     let mut timeouts_read_at = Instant::now();
     while !worker.stopping() {
         let now = Instant::now();
@@ -129,7 +132,7 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
             connection.allow_shutdown().map_err(lost)?;
         }
         let pause = send(connection, &mut unsent).map_err(lost)?;
-        device.maintain(taken.vote);
+        device.vote_in(taken.vote);
         if taken.leaving && unsent.front().is_none() && leaving.is_none() {
             connection.leave().map_err(lost)?;
             leaving = Some(now);
