@@ -67,12 +67,13 @@ pub fn make(system: &System, hosts: &[String], number: usize) -> Result<()> {
         .with_context(|| format!("cannot mount the overlay of {name}"))?;
     let root = Path::new(&root);
     put(root, "etc/fstab", &format!("{} {} none bind 0 0\n", storage::SERVER, crate::guest::SHARED))?;
+    // The hosts share the CPU cores, so corosync must not get real-time priority, even if Belay writes its configuration
+    // (see `write_corosync`).
+    put(root, "etc/systemd/system/corosync.service.d/lab.conf", "[Service]\nRestrictRealtime=yes\n")?;
     if matches!(system, System::Plain(_)) {
         write_identity(root, &hosts[number], number)?;
         // Like Debian's installer, map the host's own name to a loopback address, which other hosts cannot use.
         put(root, "etc/hosts", &format!("127.0.0.1 localhost\n127.0.1.1 {}\n", hosts[number]))?;
-        // The hosts share the CPU cores, so corosync must not run with real-time priority (see `write_corosync`).
-        put(root, "etc/systemd/system/corosync.service.d/lab.conf", "[Service]\nRestrictRealtime=yes\n")?;
         write_libvirt(root)?;
         return enable(root, "systemd-networkd.service", "multi-user.target");
     }

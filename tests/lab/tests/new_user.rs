@@ -256,8 +256,7 @@ pub(crate) fn unconfigured(names: &[&str]) -> Result<Lab> {
             // This machine may have certificates for its own libvirt, which `init` would try to use.
             let certificates = ["CA", "libvirt", "qemu", "belay"].map(|name| root.join("etc/pki").join(name));
             certificates.iter().filter(|folder| folder.exists()).try_for_each(std::fs::remove_dir_all)?;
-            // With real-time priority, one host's corosync could keep the other host from running.
-            put(root, "etc/systemd/system/corosync.service.d/lab.conf", "[Service]\nRestrictRealtime=yes\n")
+            Ok(())
         })?;
     }
     Ok(lab)
