@@ -56,7 +56,7 @@ fn files_of_rhel_4_to_6_are_valid_and_broken_ones_are_not() {
 /// A valid file with every element that the reader uses.
 fn full() -> String {
     with(
-        "<cman expected_votes='3'/><totem token='1000'/><qdevice host='q'/>
+        "<cman expected_votes='3'/><totem token='1000'/><qdevice host='q'/><witness use='auto'/>
 <fence_daemon clean_start='0'/><notifications mail='root'/>
 <rm><failoverdomains><failoverdomain name='d'><failoverdomainnode name='n1'/></failoverdomain></failoverdomains>
 <placement><affinity name='near' vms='a b'/><anti-affinity name='far' vms='a c'/></placement>
@@ -104,7 +104,8 @@ fn schema_and_reader_refuse_the_same_values() {
         let mut reading = read_bytes("f", text);
         // Earlier releases ignore these attributes, so the daemon must accept any value. Only commands refuse a wrong
         // one.
-        if name.starts_with("fence_daemon quorum_grace=") || name.starts_with("vm self_fence=") {
+        let lenient = ["fence_daemon quorum_grace=", "vm self_fence=", "witness use=", "witness vote="];
+        if lenient.iter().any(|attribute| name.starts_with(attribute)) {
             reading.refuse_new_mistakes(|| Some(full()));
         }
         let (reader, schema) = (!reading.has_errors(), valid.contains(name));
