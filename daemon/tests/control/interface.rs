@@ -309,6 +309,19 @@ fn every_enum_has_the_declared_words() {
     assert_eq!(declared("phase: ("), words::<Phase>());
 }
 
+/// systemd 257 does not resolve such a name, so `varlinkctl validate-idl` would refuse the whole interface.
+#[test]
+fn no_anonymous_struct_refers_to_a_named_type() {
+    let mut depth = 0;
+    for line in INTERFACE.lines().filter(|line| !line.trim_start().starts_with('#')) {
+        for letter in line.chars() {
+            depth += i32::from(letter == '(') - i32::from(letter == ')');
+            // Only the names of types have capital letters.
+            assert!(depth < 2 || !letter.is_ascii_uppercase(), "give the inner struct a name: {line}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn an_independent_implementation_of_varlink_can_call_the_server() {
     let server = Server::start();

@@ -69,12 +69,12 @@ fn varlink(release: &str) -> Result<()> {
     for (name, parts) in &old {
         // A type may have got a name. Its fields count where it is used.
         let spelled_out = |part: &String| {
-            let named = part.split_once(':').map(|(field, kind)| (field, format!("type {kind}")));
+            let named = part.rfind([':', '?']).map(|at| (&part[..=at], format!("type {}", &part[at + 1..])));
             match named
                 .filter(|(_, kind)| !old.contains_key(kind))
                 .and_then(|(field, kind)| Some((field, new.get(&kind)?)))
             {
-                Some((field, inner)) => [&[format!("{field}:")], &inner[1..]].concat(),
+                Some((field, inner)) => [&[field.to_owned()], &inner[1..]].concat(),
                 None => vec![part.clone()],
             }
         };
