@@ -14,7 +14,10 @@ pub(super) fn splits(cluster: &Cluster) -> Result<()> {
     let halves = <[_; 2]>::from(all.split_at(all.len() / 2));
     // Without a preference, both halves claim the witness at the same moment.
     cluster.configure(&all[0], "s/<fence_daemon/& survivor=\"none\"/")?;
+    // A lost host is fenced only if it may be running something, and an earlier split may have left it empty.
+    let spread_guests = || all.iter().try_for_each(|host| guest_on(cluster, host).map(drop));
     for _ in 0..split_count()? {
+        spread_guests()?;
         let before = halves.map(|half| Vec::from_iter(half.iter().flat_map(|host| cluster.watch.on(&host.name))));
         let fenced = cluster.fenced();
         separate(cluster)?;
@@ -29,8 +32,8 @@ pub(super) fn splits(cluster: &Cluster) -> Result<()> {
         reunite(cluster)?;
         settled(cluster)?;
         ensure!(cluster.fenced() == fenced + winners.len(), "more than one half was fenced");
-        halves[loser].iter().try_for_each(|host| guest_on(cluster, host).map(drop))?;
     }
+    spread_guests()?;
     cluster.configure(&all[0], "s/ survivor=\"none\"//")
 }
 
