@@ -6,7 +6,7 @@ use crate::process::{Instruction, Report, RingKind, Role, now_ns};
 use crate::site::Site;
 use crate::stream;
 use belay_lab::netns::{Corosync, Lab, Totem};
-use belay_lab::until;
+use belay_lab::{command, until};
 use nix::sys::signal::Signal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -61,8 +61,9 @@ impl Hosts {
 
     fn has_quorum_device(&self, node: u32) -> bool {
         let words = self.lab.host(node).expect("one of three").words();
-        let output = Command::new(&words[0]).args(&words[1..]).args(["corosync-quorumtool", "-s"]).output();
-        let status = String::from_utf8(output.expect("package corosync is installed").stdout).expect("it is text");
+        let mut tool = Command::new(&words[0]);
+        tool.args(&words[1..]).args(["corosync-quorumtool", "-s"]);
+        let status = command::run(&mut tool, WAIT_AT_MOST).expect("corosync answers").stdout;
         status.lines().any(|line| line.starts_with("Flags:") && line.contains("Qdevice"))
     }
 }
@@ -253,8 +254,8 @@ fn a_member_that_connects_while_corosync_installs_a_ring_gets_that_ring() {
     late.wait_quorum(true);
 }
 
-/// While corosync waits for the quorum device, it answers no other request. If the member made one and only then polled
-/// the device, both would wait for each other until the device's timeout.
+/// While corosync waits for the quorum device, a read of its settings blocks. If the member polled the device only
+/// after such a read, the two would deadlock until the device's timeout.
 #[test]
 fn the_vote_of_the_witness_does_not_hold_up_a_change_of_membership() {
     let site = Hosts::new();
