@@ -4,8 +4,8 @@
 //! is registered only after a win, and is unregistered as soon as corosync refuses a poll because the ring has changed.
 //! If this process dies, the vote expires after `quorum.device.timeout`.
 //!
-//! The device has its own thread, because corosync answers only its vote service while it waits for the poll. Any other
-//! request of the ring's thread blocks until then, so a poll from that thread would come too late.
+//! The device has its own thread, because corosync serves only votequorum while it waits for the poll. The ring's thread
+//! can block meanwhile, for example in a read of cmap, so polling from there would deadlock until `sync_timeout`.
 
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::ring::RingId;
