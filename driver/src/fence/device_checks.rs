@@ -13,7 +13,7 @@
 
 use super::attempt::{AttemptContext, AttemptTarget};
 use super::power_cycle::{STATUS, lacks_status, metadata_arguments, with_action};
-use super::{FenceAction, Purpose, RunEnd, RunId, input};
+use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId, input};
 use crate::Moment;
 use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::NodeId;
@@ -135,7 +135,7 @@ impl DeviceChecks {
                 } else {
                     (Purpose::Status { device: fence_device.name.clone() }, with_action(&arguments, STATUS))
                 };
-                let target = AttemptTarget { victim: *node, name, attempt: 0, unfences: false };
+                let target = AttemptTarget { victim: *node, name, attempt: NO_ATTEMPT, unfences: false };
                 let within = context.settings.time_limit + input::extra_timeout(device, fence_device);
                 self.run = Some(context.run(target, &fence_device.agent, arguments, within, purpose, None));
             }

@@ -164,9 +164,12 @@ pub struct Run {
     pub victim: NodeId,
     /// The victim's name.
     pub victim_name: String,
-    /// The number of the attempt.
+    /// The number of the attempt, from 1. A run that only monitors a device has [`NO_ATTEMPT`].
     pub attempt: u32,
 }
+
+/// The attempt number of a run that only monitors a fence device.
+pub const NO_ATTEMPT: u32 = 0;
 
 /// How the shell verifies that a victim has stopped answering after its device reported "off".
 #[derive(Clone, Debug, PartialEq, Eq)]

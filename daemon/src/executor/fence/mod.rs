@@ -168,7 +168,10 @@ impl Actor {
     fn carry_out(&mut self, action: FenceAction) {
         match action {
             FenceAction::Run(run) => {
-                self.report_links(run.victim, run.attempt);
+                // Every member monitors the devices of all others, so a report for each query would flood the ring.
+                if run.attempt != fence::NO_ATTEMPT {
+                    self.report_links(run.victim, run.attempt);
+                }
                 let (cancel, cancelled) = watch::channel(false);
                 let (id, settings, quorate) = (run.id, Arc::clone(&self.settings), Arc::clone(&self.quorate));
                 let (starter, reports) = (Arc::clone(&self.starter), self.reports.clone());

@@ -4,7 +4,7 @@ mod time_limits;
 use super::*;
 use belay_config::model::{Device, FenceDevice, Method};
 use belay_engine::work::Work;
-use belay_engine::work::{FenceWork, SwitchOnWork, WorkKind};
+use belay_engine::work::{DeviceTarget, FenceWork, SwitchOnWork, WorkKind};
 use belay_proto::Index;
 use belay_proto::NodeId;
 use belay_proto::entry::FenceOutcome;
@@ -566,4 +566,32 @@ async fn a_victim_that_cannot_be_switched_switch_on_work_is_told_with_the_device
     executor.assign(&switch_on_work(&work));
     let (_, 2, FenceOutcome::StaysOff { reason }) = next(&mut outcomes).await else { panic!("no outcome") };
     assert_eq!(reason, "device fence_stuck (fence_stuck): it ended with exit status 1, with the output 'jammed'");
+}
+
+#[tokio::test]
+async fn the_links_to_a_host_are_reported_when_it_is_fenced_and_not_when_its_device_is_monitored() {
+    let agents = Agents::new();
+    agents.add("fence_a", "exit 0");
+    let (executor, mut reports) =
+        agents.executor(FenceSettings { links: Some(|_| vec![(0, false)]), ..agents.settings() });
+    let work = work(&[&["fence_a"]]);
+    let target = DeviceTarget {
+        node: work.victim,
+        name: work.victim_name.clone(),
+        device: work.methods[0].devices[0].clone(),
+        fence_device: work.devices["fence_a"].clone(),
+        flaw: None,
+    };
+    let devices = Some(Arc::new(DeviceOrder { targets: vec![target], ..DeviceOrder::default() }));
+    executor.assign(&Assignments { devices, ..Assignments::default() });
+    let report = tokio::time::timeout(PATIENCE, reports.recv()).await.unwrap();
+    assert!(matches!(report, Some(EntryPayload::DevicesChecked { .. })), "{report:?}");
+
+    executor.assign(&list(&[work]));
+    loop {
+        let report = tokio::time::timeout(PATIENCE, reports.recv()).await.unwrap().unwrap();
+        if let EntryPayload::SignOfLife { attempt, sign: SignOfLife::Links { .. }, .. } = report {
+            return assert_eq!(attempt, 1);
+        }
+    }
 }
