@@ -207,10 +207,10 @@ impl Node {
         }
         if tasks.heartbeat.beats(step.now) {
             replica.acknowledge(step);
-            heartbeat::report_silent_members(replica, step);
+            heartbeat::report_silent_members(replica, step, &mut tasks.in_flight);
             replica.leave_out_silent_members(step);
             replica.review_voters(step);
-            heartbeat::send_sign_of_life(replica, step);
+            heartbeat::send_sign_of_life(replica, step, &mut tasks.in_flight);
             tasks.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
@@ -221,7 +221,7 @@ impl Node {
             tasks.cut_off.restart_if_due(replica, step);
         }
         tasks.lease.send_alive(replica, step, tasks.drivers.is_catching_up());
-        tasks.ticks.send_if_due(replica, step);
+        tasks.ticks.send_if_due(replica, step, &mut tasks.in_flight);
 
         // The timer is set last, after every task that may have changed a deadline.
         step.push(Action::WakeAt(tasks.due_ms(replica).max(step.now.mono_ms + 1)));

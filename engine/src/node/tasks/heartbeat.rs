@@ -1,5 +1,6 @@
 //! The heartbeat timer, and the checks that run with each heartbeat: unresponsive members and the wall clock.
 
+use super::in_flight::InFlight;
 use crate::node::{HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_proto::FeatureGate;
@@ -30,7 +31,7 @@ impl Heartbeat {
 }
 
 /// Proposes `Silent` for each member that is still in the ring, but has sent nothing for `SILENT_AFTER_MS`.
-pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step) {
+pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
     let Some(round) = replica.synced_round() else { return };
     // If this host's own messages do not come back either, the ring has failed, not the other members.
     if !replica.term_is_open() || round.is_silent(step.now, replica.me()) {
@@ -39,7 +40,7 @@ pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step) {
     for (&node, hello) in round.hellos() {
         let is_silent = round.is_silent(step.now, node) && !replica.may_be_unable_to_read(node);
         if is_silent && replica.state().node(node).is_some_and(NodeRecord::in_view) {
-            replica.send(step, EntryPayload::Silent { node, incarnation: hello.incarnation });
+            in_flight.send(replica, step, EntryPayload::Silent { node, incarnation: hello.incarnation });
         }
     }
 }
@@ -48,20 +49,20 @@ pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step) {
 ///
 /// Heartbeats are not entries, so the state does not see them. Without an entry, this host would be fenced after its
 /// grace period although it is responding again. The periodic checks likewise need an entry to begin.
-pub(crate) fn send_sign_of_life(replica: &Replica, step: &mut Step) {
+pub(crate) fn send_sign_of_life(replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
     let absent = |record: &NodeRecord| matches!(record.node_state, NodeState::Lost { .. });
     let checks = crate::plan::checks::is_due(replica.state(), replica.time(step.now));
     if replica.term_is_open() && (checks || replica.own_record().is_some_and(absent)) {
-        replica.send(step, EntryPayload::Tick);
+        in_flight.send(replica, step, EntryPayload::Tick);
     }
 }
 
 /// Answers at once to an entry that reports this member as unresponsive.
 ///
 /// A daemon that was stalled reads that entry late, so its grace period may expire before its next heartbeat.
-pub(super) fn answer_silence_report(replica: &Replica, step: &mut Step) {
+pub(super) fn answer_silence_report(replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
     if replica.state().protocol().has(FeatureGate::SilentMembersAnswerAtOnce) {
-        send_sign_of_life(replica, step);
+        send_sign_of_life(replica, step, in_flight);
     }
 }
 

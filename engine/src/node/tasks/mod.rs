@@ -13,6 +13,7 @@ mod hand_over;
 mod health;
 pub(super) mod heartbeat;
 mod hypervisor;
+mod in_flight;
 mod lease;
 mod leaving;
 pub(super) mod patch;
@@ -52,6 +53,7 @@ pub(super) struct NodeTasks {
     pub(super) ring_stop: ring_stop::RingStop,
     pub(super) heartbeat: heartbeat::Heartbeat,
     pub(super) ticks: ticks::Ticks,
+    pub(super) in_flight: in_flight::InFlight,
     pub(super) drivers: drivers::Drivers,
     pub(super) witness: witness::WitnessTask,
 }
@@ -76,6 +78,7 @@ impl NodeTasks {
             ring_stop: Default::default(),
             heartbeat: heartbeat::Heartbeat::new(now),
             ticks: ticks::Ticks::new(now),
+            in_flight: Default::default(),
             drivers: Default::default(),
             witness: Default::default(),
         }
@@ -102,15 +105,19 @@ impl Observer for NodeTasks {
     fn term_opened(&mut self, replica: &Replica, step: &mut Step) {
         self.drivers.term_opened();
         self.witness.term_opened(step);
-        self.ticks.clear_under_way();
+        self.in_flight.clear();
         self.ring_stop.tell_that_ring_runs(replica, step);
     }
 
     fn entry_applied(&mut self, replica: &Replica, step: &mut Step, entry: &Entry) {
         let me = replica.me();
+        if entry.from == me {
+            self.in_flight.delivered(&entry.what);
+        }
         match entry.what {
-            EntryPayload::Silent { node, .. } if node == me => heartbeat::answer_silence_report(replica, step),
-            EntryPayload::Tick if entry.from == me => self.ticks.clear_under_way(),
+            EntryPayload::Silent { node, .. } if node == me => {
+                heartbeat::answer_silence_report(replica, step, &mut self.in_flight);
+            }
             EntryPayload::Leave { how: Departure::RingStops } if entry.from == me => self.ring_stop.announced(replica),
             EntryPayload::Witness(Report::Read(_)) if entry.from == me => self.witness.own_reading_applied(),
             _ => {}

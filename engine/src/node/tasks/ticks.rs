@@ -2,28 +2,24 @@
 //!
 //! The state has no timers, so in an idle cluster nothing would expire without such an entry.
 
+use super::in_flight::InFlight;
 use crate::node::{Now, Replica, Step};
 use belay_proto::entry::EntryPayload;
 
 /// How much longer each member waits than the one with the next lower id. This is also the interval between retries.
 const TICK_STEP_MS: u64 = 300;
-/// In a larger ring, a member does not repeat a tick that is still in flight. All members would do so at the same time,
-/// and make a slow ring even slower.
-const SMALL_RING_MAX: usize = 8;
 
 #[derive(Debug)]
 pub(crate) struct Ticks {
     due_ms: u64,
-    /// Whether the last tick of this host has not come back yet.
-    under_way: bool,
 }
 
 impl Ticks {
     pub(super) fn new(now: Now) -> Self {
-        Self { due_ms: now.mono_ms, under_way: false }
+        Self { due_ms: now.mono_ms }
     }
 
-    pub(crate) fn send_if_due(&mut self, replica: &Replica, step: &mut Step) {
+    pub(crate) fn send_if_due(&mut self, replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
         if !replica.term_is_open() {
             return;
         }
@@ -34,16 +30,9 @@ impl Ticks {
             let rank = replica.round().map_or(0, |round| round.rank(replica.me()));
             self.due_ms = now_ms.saturating_add(at.since(time).0).saturating_add(rank * TICK_STEP_MS);
         } else if now_ms >= self.due_ms {
-            if !self.under_way || replica.members().len() <= SMALL_RING_MAX {
-                replica.send(step, EntryPayload::Tick);
-            }
-            *self = Self { due_ms: now_ms + TICK_STEP_MS, under_way: true };
+            in_flight.send(replica, step, EntryPayload::Tick);
+            self.due_ms = now_ms + TICK_STEP_MS;
         }
-    }
-
-    /// This host's tick has come back, or was lost with its term.
-    pub(super) fn clear_under_way(&mut self) {
-        self.under_way = false;
     }
 
     pub(super) fn due_ms(&self, replica: &Replica) -> Option<u64> {

@@ -3,6 +3,7 @@
 mod corosync;
 mod file;
 mod first_release;
+mod in_flight;
 mod incompatible;
 mod large;
 mod names;

@@ -1,8 +1,6 @@
 //! Requests that arrive while the host has no quorum.
 
 use super::*;
-use belay_proto::Span;
-use belay_proto::entry::{ClusterRequest, Request};
 
 fn disable_a(id: &str) -> Event {
     let request = ServiceRequest::Disable { service: "vm:a".parse().unwrap() };
@@ -67,36 +65,4 @@ fn a_waiting_request_that_another_member_carried_out_is_not_refused() {
     host.node.replica.replace_state(carried_out);
     host.now_ms = 3000;
     assert!(!replies(&host.step(Event::Timer)).contains(&Code::Quorum));
-}
-
-#[test]
-fn in_a_large_ring_a_tick_is_not_repeated_while_it_is_under_way() {
-    let mut host = TestHost::quorate();
-    let members: Vec<NodeId> = (1..=9).map(NodeId).collect();
-    host.step(Event::RingView { ring: ring(2), members: members.clone(), hosts: members.clone() });
-    host.step(Event::RingQuorum { ring: ring(2), quorate: true });
-    let hello = host.tells();
-    for peer in &members[1..] {
-        host.hear(*peer, RingMessage::Hello(hello.clone()));
-    }
-    host.deliver();
-    for round in 1..=2 {
-        let request = ClusterRequest::Disarm { span: Span::seconds(1), reason: "test".to_owned() };
-        host.step(Event::Submit {
-            id: format!("r{round}").parse().unwrap(),
-            by: "root".into(),
-            request: Request::Cluster(request),
-        });
-        host.deliver();
-        assert!(host.node.state().disarmed().is_some());
-        for _ in 0..5 {
-            host.now_ms += 500;
-            host.step(Event::Timer);
-        }
-        let is_tick =
-            |message: &&RingMessage| matches!(message, RingMessage::Entry(entry) if entry.what == EntryPayload::Tick);
-        assert_eq!(host.sent.iter().filter(is_tick).count(), 1);
-        host.deliver();
-        assert!(host.node.state().disarmed().is_none());
-    }
 }
