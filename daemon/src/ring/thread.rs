@@ -178,13 +178,18 @@ impl RingWorker {
                 let _ = self.events.blocking_send(RingEvent::Down { reason: reason.clone() });
                 reported = Some(reason);
             }
-            wait_for(&mut [PollFd::new(self.shared.waker.as_fd(), PollFlags::POLLIN)], pause);
+            self.sleep(pause);
             self.shared.waker.clear();
             if self.shared.leaving() || self.stopping() {
                 return;
             }
             pause = (pause * 2).min(RECONNECT_AFTER_AT_MOST);
         }
+    }
+
+    /// Waits until the main loop wakes the thread, or the timeout expires.
+    pub(super) fn sleep(&self, at_most: Duration) {
+        wait_for(&mut [PollFd::new(self.shared.waker.as_fd(), PollFlags::POLLIN)], at_most);
     }
 
     pub(super) fn stopping(&self) -> bool {

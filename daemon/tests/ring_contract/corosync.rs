@@ -131,6 +131,23 @@ fn a_load_that_does_not_fit_at_once_arrives_in_order() {
 }
 
 #[test]
+fn the_thread_sleeps_while_the_main_loop_is_behind_and_loses_nothing() {
+    let hosts = Hosts::new();
+    let mut members = hosts.start_all();
+    members[0].instruct(&Instruction::PauseReading(true));
+    // These are more messages than the queue of the main loop holds.
+    members[1].burst("many", 3000);
+    members[1].wait_message("many.3000");
+    for _ in 0..10 {
+        until("the thread sleeps", WAIT_AT_MOST, || members[0].sleeps("ring-corosync").then_some(())).unwrap();
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    members[0].instruct(&Instruction::PauseReading(false));
+    members[0].wait_message("many.3000");
+    stream::has_all(&members[0].reports(), "many", 3000);
+}
+
+#[test]
 fn quorum_is_told_for_each_ring() {
     contract::quorum_is_told_for_each_ring(&Hosts::new());
 }

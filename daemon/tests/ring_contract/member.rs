@@ -80,6 +80,13 @@ impl Member {
         kill(Pid::from_raw(i32::try_from(self.child.id()).expect("a pid")), signal).expect("the member sessions");
     }
 
+    /// Whether the thread with this name is asleep. One that only waits for a free core is not.
+    pub(crate) fn sleeps(&self, thread: &str) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).expect("the member runs");
+        let mut states = threads.flatten().filter_map(|it| std::fs::read_to_string(it.path().join("stat")).ok());
+        states.any(|state| state.contains(&format!("({thread}) S ")))
+    }
+
     /// Kills the member and returns all its reports.
     pub(crate) fn kill(mut self) -> MemberLog {
         self.child.kill().expect("the member sessions");

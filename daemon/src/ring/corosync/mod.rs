@@ -118,10 +118,12 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
     while !worker.stopping() {
         let now = Instant::now();
         let mut received_any = false;
-        match receive(worker, connection, &mut tracker, &mut received_any) {
-            Ok(true) => worker.shared.mark_caught_up(now),
-            Ok(false) => {}
+        let has_read_all = match receive(worker, connection, &mut tracker, &mut received_any) {
+            Ok(has_read_all) => has_read_all,
             Err(reason) => return reason.map(lost).map_or(Ok(()), Err),
+        };
+        if has_read_all {
+            worker.shared.mark_caught_up(now);
         }
         if tracker.has_left() || leaving.is_some_and(|since| now.duration_since(since) > LEAVE_WITHIN) {
             return Ok(());
@@ -145,7 +147,13 @@ fn serve(worker: &mut RingWorker, connection: &Connection, mut tracker: ViewTrac
                 worker.shared.set_settles_within(span);
             }
         }
-        connection.wait(worker.shared.waker.as_fd(), pause);
+        if has_read_all {
+            connection.wait(worker.shared.waker.as_fd(), pause);
+        } else {
+            // Corosync's descriptors stay readable while the queue is full. Polling them would be a busy loop, which
+            // takes CPU time from a main loop that is already behind.
+            worker.sleep(pause);
+        }
         worker.shared.waker.clear();
     }
     Ok(())
