@@ -37,8 +37,7 @@ pub(crate) fn play_all(site: &Site, measurements: &mut Measurements) -> Result<(
     {
         add(What::Busy, machine::wait_until_calm()?)?;
         add(what, lost_host(site, fail)?)?;
-        site.home().power_on()?;
-        site.wait_for_rest()?;
+        site.restore_home()?;
     }
     add(What::Busy, machine::wait_until_calm()?)?;
     reboot(site)?.into_iter().try_for_each(|(what, value)| add(what, value))
