@@ -312,6 +312,17 @@ rules! {
         /// No half of a cluster could open a term, unless `two_node` let both do so.
         WitnessesVote,
     }
+    // From release 0.5.
+    V0_5 {
+        /// A VM could start from an image that it had left, or that a change in libvirt had replaced.
+        LeftImagesHoldStarts,
+        /// A fence device that answered slowly could prove a host off, although it had never reported that host as on.
+        SlowDevicesAreVerified,
+        /// Two hosts kept their watchdogs armed although each of them wrote to its own copy of the tie-breaker.
+        SplitTieBreakersDisarm,
+        /// The device of a witness could also be the disk of a VM.
+        WitnessesClaimTheirDevice,
+    }
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ fn a_tie_breaker_is_a_device_with_one_vote() {
     let cluster = model(&PAIR.replace(r#"<cman two_node="1" expected_votes="1"/>"#, &witness));
     let text = write(&cluster, true);
     assert!(text.contains("model: belay\n    votes: 1\n") && !text.contains("two_node"), "{text}");
-    assert!(!write_for(Protocol::RELEASED, &cluster, true).contains("model: belay"));
+    assert!(!write_for(Protocol::V0_3, &cluster, true).contains("model: belay"));
     assert_eq!(differences(&cluster, &text), Vec::<String>::new());
     let by_hand = text.replace("belay\n    votes: 1", "belay").replace("  device {", "  wait_for_all: 1\n  device {");
     assert_eq!(

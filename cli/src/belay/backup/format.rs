@@ -137,9 +137,13 @@ mod tests {
     }
 
     #[test]
-    fn the_backup_of_release_0_3_0_opens_whole() {
-        let stored = include_str!("../../../../tests/data/stores/885c742/alpha.belay");
-        assert_eq!(text(&parse(stored.as_bytes()).unwrap()).unwrap(), stored);
+    fn the_backups_of_the_releases_open_whole() {
+        for stored in [
+            include_str!("../../../../tests/data/stores/885c742/alpha.belay"),
+            include_str!("../../../../tests/data/stores/f2beb3b/alpha.belay"),
+        ] {
+            assert_eq!(text(&parse(stored.as_bytes()).unwrap()).unwrap(), stored);
+        }
     }
 
     #[test]
