@@ -2,6 +2,7 @@
 //! commands.
 
 use crate::clustat::Report;
+use crate::disk::System;
 use crate::host::{COMMAND_LIMIT, Host};
 use crate::lab::{BMC_ADDRESS, Lab, repository, target};
 use crate::{Guest, Watch, bmc, command, disk, guest, released, until};
@@ -50,8 +51,22 @@ impl Cluster {
         vms: &[Guest],
         prepare: impl FnOnce(&Lab) -> Result<()>,
     ) -> Result<Self> {
+        Self::boot_on(System::usual()?, build, hosts, vms, prepare)
+    }
+
+    /// The same on hosts with this system.
+    ///
+    /// # Errors
+    /// As [`Cluster::boot_after`].
+    pub fn boot_on(
+        system: System,
+        build: &'static str,
+        hosts: &[(&str, FenceAction)],
+        vms: &[Guest],
+        prepare: impl FnOnce(&Lab) -> Result<()>,
+    ) -> Result<Self> {
         let names: Vec<&str> = hosts.iter().map(|&(name, _)| name).collect();
-        let lab = Lab::create_hosts(&names)?;
+        let lab = Lab::create_with(system, &names)?;
         for (number, vm) in vms.iter().enumerate() {
             lab.add_guest(*vm, number + 1)?;
         }

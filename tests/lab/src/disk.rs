@@ -1,9 +1,9 @@
-//! Creates a host's disk: an overlay of this machine's file system, with a name, address, corosync and libvirtd of its
-//! own, and without this machine's services.
+//! Creates a host's disk: an overlay of this machine's file system or of another Debian, with a name, address, corosync
+//! and libvirtd of its own, and without this machine's services.
 
 use crate::storage;
 use crate::thread::BASE;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use nix::mount::{MsFlags, mount};
 use std::fmt::Write as _;
 use std::fs;
@@ -41,10 +41,34 @@ pub fn address(number: usize) -> String {
 /// What is on the disk of a new host.
 #[derive(Clone, Debug)]
 pub enum System {
-    /// This machine's system, with corosync and libvirt configured.
-    Configured,
+    /// The system in this directory, with corosync and libvirt configured.
+    Configured(PathBuf),
     /// The system in this directory, in which an administrator has configured nothing.
     Plain(PathBuf),
+}
+
+impl System {
+    /// The system of the scenes that ask for no particular one: this machine's, or the Debian release that
+    /// `BELAY_LAB_SYSTEM` names.
+    ///
+    /// # Errors
+    /// As [`System::debian`].
+    pub fn usual() -> Result<Self> {
+        match std::env::var("BELAY_LAB_SYSTEM") {
+            Ok(release) if !release.is_empty() => Self::debian(&release),
+            _ => Ok(Self::Configured("/".into())),
+        }
+    }
+
+    /// A Debian release, such as `trixie`, whichever this machine has.
+    ///
+    /// # Errors
+    /// When `tests/lab/system` has not made it.
+    pub fn debian(release: &str) -> Result<Self> {
+        let folder = crate::lab::target().join(format!("fresh/lab-{release}"));
+        ensure!(folder.exists(), "{} is missing: run tests/lab/system {release}", folder.display());
+        Ok(Self::Configured(folder))
+    }
 }
 
 /// Creates the disk of one of `hosts`. It must run in the lab's thread, whose mounts no other thread sees.
@@ -57,10 +81,7 @@ pub fn make(system: &System, hosts: &[String], number: usize) -> Result<()> {
     for folder in ["upper", "work", "root"] {
         fs::create_dir_all(format!("{disk}/{folder}"))?;
     }
-    let lower = match system {
-        System::Configured => Path::new("/"),
-        System::Plain(folder) => folder,
-    };
+    let (System::Configured(lower) | System::Plain(lower)) = system;
     let layers = format!("lowerdir={},upperdir={disk}/upper,workdir={disk}/work", lower.display());
     let root = format!("{disk}/root");
     mount(Some("overlay"), root.as_str(), Some("overlay"), MsFlags::empty(), Some(layers.as_str()))

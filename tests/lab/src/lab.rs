@@ -48,7 +48,7 @@ impl Lab {
     /// # Errors
     /// When a package is missing, or without root.
     pub fn create_hosts(names: &[&str]) -> Result<Self> {
-        Self::create_with(System::Configured, names)
+        Self::create_with(System::usual()?, names)
     }
 
     /// The same with another system on their disks.
