@@ -163,7 +163,7 @@ impl Domains {
         for pid in pids {
             inner.processes.remove(pid);
             inner.registry.suspect_revert(*pid, |name| self.emulators.may_revert(name));
-            let events = inner.registry.process_died(*pid, |name| self.emulators.end_is_noted(name), now);
+            let events = inner.registry.process_died(*pid, |name| self.emulators.has_ceased_to_run(name), now);
             self.send_events(&mut inner, events);
         }
         let waiting = inner.registry.next_report().is_some();

@@ -84,10 +84,11 @@ impl Emulators {
         self.run_dir.as_deref()?.join(format!("{name}.xml")).metadata().ok()?.modified().ok()
     }
 
-    /// Whether libvirt already knows that the domain is stopping: the status file says `shutdown`, or has been removed.
-    pub(crate) fn end_is_noted(&self, name: &str) -> bool {
+    /// Whether libvirt has noted that the guest is paused or stopping: the status file has another state than `running`,
+    /// or has been removed. libvirt writes that file before it sends the event.
+    pub(crate) fn has_ceased_to_run(&self, name: &str) -> bool {
         self.run_dir.as_deref().is_some_and(|dir| match fs::read_to_string(dir.join(format!("{name}.xml"))) {
-            Ok(status) => domain_status(&status).is_some_and(|tag| tag.contains("state='shutdown'")),
+            Ok(status) => domain_status(&status).is_some_and(|tag| !tag.contains("state='running'")),
             Err(error) => error.kind() == std::io::ErrorKind::NotFound,
         })
     }
@@ -165,15 +166,19 @@ mod tests {
     }
 
     #[test]
-    fn libvirt_has_noted_the_end_of_a_domain_that_shuts_down_or_has_no_status_any_more() -> std::io::Result<()> {
+    fn a_guest_has_ceased_to_run_if_it_is_paused_or_shuts_down_or_has_no_status_any_more() -> std::io::Result<()> {
         let dir = tempfile::tempdir()?;
         let run = dir.path().join("run/qemu");
         fs::create_dir_all(&run)?;
         let emulators = Emulators::of(&format!("qemu:///embed?root={}", dir.path().display()));
-        assert!(emulators.end_is_noted("web1"));
-        for (state, noted) in [("'running' reason='booted'", false), ("'shutdown' reason='unknown'", true)] {
+        assert!(emulators.has_ceased_to_run("web1"));
+        for (state, noted) in [
+            ("'running' reason='booted'", false),
+            ("'paused' reason='migration'", true),
+            ("'shutdown' reason='unknown'", true),
+        ] {
             fs::write(run.join("web1.xml"), format!("<!-- -->\n<domstatus state={state} pid='7'>"))?;
-            assert_eq!(emulators.end_is_noted("web1"), noted);
+            assert_eq!(emulators.has_ceased_to_run("web1"), noted);
         }
         Ok(())
     }

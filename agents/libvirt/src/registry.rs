@@ -17,14 +17,17 @@
 //!
 //! | situation when the process exits | longest wait |
 //! |---|---|
-//! | libvirt has announced a shutdown | none |
-//! | libvirt's event loop has delivered all earlier events | `REASON_WAIT` |
-//! | the event loop has not confirmed that yet | `REASON_WAIT_MAX` |
-//! | the guest was paused or migrating, or libvirt's status file shows the stop | `STOPPED_WAIT` |
+//! | libvirt has announced a shutdown by the guest | none |
+//! | the guest was running, and libvirt's event loop has delivered all earlier events | `REASON_WAIT` |
+//! | the guest was running, and the event loop has not confirmed that yet | `REASON_WAIT_MAX` |
+//! | an event or libvirt's status file shows that the guest was paused, migrating or being stopped | `STOPPED_WAIT` |
 //! | a snapshot revert is suspected, or confirmed | `STOPPED_WAIT`, or `REVERT_WAIT` |
 //!
-//! After a timeout, an exit is reported as `Died` only if the event loop has caught up and the guest cannot have
-//! migrated.
+//! Without libvirt's reason, an exit is reported as `Died` only if the event loop has caught up and the guest was running
+//! to the end. libvirt pauses a guest before it completes a migration or a save, so neither can look like that.
+//!
+//! A signal to QEMU is no reason. libvirt sends one itself at the end of a migration, a save and a revert, and its newer
+//! versions then report it exactly as they report an administrator's `kill`.
 //!
 //! A domain is never reported as gone while its process is alive, because libvirt's event about a stop may arrive after
 //! the domain has been started again. This module is pure: the caller passes the time, and whether a process is alive.
@@ -45,13 +48,14 @@ pub(crate) const REASON_WAIT: Duration = Duration::from_millis(2);
 /// The longest wait for libvirt's event loop, which may be slow on a busy machine, or hang.
 const REASON_WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// How long the report waits for libvirt's `Stopped` event, which can take seconds on a busy machine. Two cases need
-/// it:
+/// How long the report waits for libvirt's `Stopped` event, which can take seconds on a busy machine. These cases
+/// need it:
 ///
 /// * The guest was paused. Only libvirt knows whether an outgoing migration has completed, or whether the guest of an
 ///   incoming one has run here.
 /// * The guest powered itself off. libvirt records that in the status file, kills the process, and only then sends its
 ///   event.
+/// * QEMU got a signal, and only that event says who sent it, and why.
 const STOPPED_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a stopped domain is remembered, so that a stale list cannot make it look alive again.
@@ -71,8 +75,11 @@ pub(crate) struct Running {
     leaving: Option<Leaving>,
     /// When its process exited, if `Gone` is still waiting for the reason.
     died: Option<Instant>,
-    /// libvirt already knew of the stop when the process exited, so its event is on the way.
-    libvirt_knows_of_stop: bool,
+    /// When the process exited, libvirt's status file did not show a running guest, although the events about that may
+    /// still be on their way.
+    had_ceased_to_run: bool,
+    /// QEMU is exiting because of a signal. libvirt calls that a shutdown too, but it is not one by the guest.
+    signalled: bool,
     revert: Option<Revert>,
 }
 
@@ -80,8 +87,6 @@ pub(crate) struct Running {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Leaving {
     GuestShutdown,
-    /// QEMU was told to exit by a signal from the host.
-    Signalled,
     /// An outgoing migration is in progress.
     Migrated,
 }
@@ -161,7 +166,8 @@ impl Registry {
             paused,
             leaving: None,
             died: None,
-            libvirt_knows_of_stop: false,
+            had_ceased_to_run: false,
+            signalled: false,
             revert: None,
         };
         self.running.insert(seen.uuid.to_owned(), running);
@@ -196,24 +202,24 @@ impl Registry {
     /// Records the exit of a process. Returns `Gone` at once if the reason is known; otherwise a libvirt event or
     /// [`Registry::report_deaths`] does so later.
     ///
-    /// `end_is_noted` tells whether libvirt already knows that the domain with the given name is stopping.
+    /// `has_ceased_to_run` tells whether libvirt has noted that the guest with the given name is paused or stopping.
     pub(crate) fn process_died(
         &mut self,
         pid: u32,
-        end_is_noted: impl FnOnce(&str) -> bool,
+        has_ceased_to_run: impl FnOnce(&str) -> bool,
         now: Instant,
     ) -> Vec<AgentEvent> {
         let Some((uuid, running)) = self.running.iter_mut().find(|(_, r)| r.pid == Some(pid)) else {
             return Vec::new();
         };
         match running.leaving {
-            Some(Leaving::GuestShutdown | Leaving::Signalled) => {
+            Some(Leaving::GuestShutdown) => {
                 let uuid = uuid.clone();
                 self.end(&uuid, GoneReason::Died, Witness::Pidfd, now)
             }
             Some(Leaving::Migrated) | None => {
                 running.died.get_or_insert(now);
-                running.libvirt_knows_of_stop = end_is_noted(&running.name);
+                running.had_ceased_to_run = has_ceased_to_run(&running.name);
                 Vec::new()
             }
         }
@@ -229,7 +235,7 @@ impl Registry {
         died + match () {
             () if running.revert == Some(Revert::Certain) => REVERT_WAIT,
             () if running.revert.is_some() => STOPPED_WAIT,
-            () if running.may_have_moved() || running.libvirt_knows_of_stop => STOPPED_WAIT,
+            () if running.may_have_moved() => STOPPED_WAIT,
             () if self.events_flushed_until(died) => REASON_WAIT,
             () => REASON_WAIT_MAX,
         }
@@ -288,7 +294,7 @@ impl Registry {
                 vec![AgentEvent::Started { name, pid: running.pid }, received]
             }
             Change::Resumed => {
-                running.leaving = None;
+                (running.leaving, running.signalled) = (None, false);
                 // libvirt also sends this event at every start.
                 if std::mem::take(&mut running.paused) { vec![AgentEvent::Resumed { name }] } else { Vec::new() }
             }
@@ -297,9 +303,13 @@ impl Registry {
                 let paused = paused.then(|| AgentEvent::Paused { name: name.clone(), why: "crashed".to_owned() });
                 std::iter::once(AgentEvent::Panicked { name }).chain(paused).collect()
             }
-            Change::ShuttingDown { by_guest } => {
-                running.leaving = Some(if *by_guest { Leaving::GuestShutdown } else { Leaving::Signalled });
-                let mut events = if *by_guest { vec![AgentEvent::ShuttingDown { name }] } else { Vec::new() };
+            Change::ShuttingDown { by_guest: false } => {
+                running.signalled = true;
+                Vec::new()
+            }
+            Change::ShuttingDown { by_guest: true } => {
+                running.leaving = Some(Leaving::GuestShutdown);
+                let mut events = vec![AgentEvent::ShuttingDown { name }];
                 if running.died.is_some() {
                     events.extend(self.end(uuid, GoneReason::Died, Witness::Pidfd, now));
                 }
@@ -318,8 +328,8 @@ impl Registry {
                     Stopped::Migrated => GoneReason::Migrated,
                     Stopped::Saved => GoneReason::Saved,
                     _ if running.leaving == Some(Leaving::Migrated) => GoneReason::Interrupted,
-                    Stopped::Shutdown => GoneReason::GuestShutdown,
-                    Stopped::Otherwise | Stopped::Reverted => GoneReason::Died,
+                    Stopped::Shutdown if !running.signalled => GoneReason::GuestShutdown,
+                    Stopped::Shutdown | Stopped::Otherwise | Stopped::Reverted => GoneReason::Died,
                 };
                 self.end(uuid, why, witness, now)
             }
@@ -350,7 +360,6 @@ impl Registry {
         let why = match running.leaving {
             _ if running.arriving => why,
             Some(Leaving::GuestShutdown) => GoneReason::GuestShutdown,
-            Some(Leaving::Signalled) => GoneReason::Died,
             Some(Leaving::Migrated) if why != GoneReason::Interrupted => GoneReason::Migrated,
             Some(Leaving::Migrated) | None => why,
         };
@@ -367,10 +376,10 @@ impl Registry {
 }
 
 impl Running {
-    /// Whether the guest was paused or migrating. It may then be running on another host now or, as the target of a
-    /// migration, have run here for a moment.
+    /// Whether the guest is not known to have been running until its process exited. It may then be running on another
+    /// host now or, as the target of a migration, have run here for a moment.
     fn may_have_moved(&self) -> bool {
-        self.paused || self.leaving == Some(Leaving::Migrated)
+        self.paused || self.had_ceased_to_run || self.signalled || self.leaving == Some(Leaving::Migrated)
     }
 }
 
@@ -421,7 +430,8 @@ impl Running {
             // A stale list, which still shows the process that has exited.
             return Some(Vec::new());
         }
-        (self.pid, self.paused, self.libvirt_knows_of_stop) = (seen.pid, seen.is_paused(), false);
+        (self.pid, self.paused) = (seen.pid, seen.is_paused());
+        (self.had_ceased_to_run, self.signalled) = (false, false);
         // The new process can take minutes to load the guest's memory, and looks like an incoming migration meanwhile.
         // The revert lasts until then.
         self.revert = (seen.state == DomainState::Incoming).then_some(Revert::Certain);

@@ -66,6 +66,9 @@ const OTHER_LINTS: Group = unprivileged("other-lints", &["lints"], &["lints/", "
 /// The optimised simulator.
 pub const SIMULATOR: Group = unprivileged("simulator", &[], &["sim/", "engine/"]);
 
+/// The scenes that use libvirt's own tools, on hosts with a newer libvirt than Debian 12's. Each CI run includes them.
+const DEBIAN_13: Group = with_hosts("debian-13", &["tools"], &["lab/debian_13/"]);
+
 /// The remaining tests, in pieces of similar cost. Each CI run includes one of them.
 const ROTATING: &[Group] = &[
     with_hosts("daemons", &["tools"], &["daemon/", "faults/", "demo/", "fence-demo/", "system/"]),
@@ -141,7 +144,7 @@ const STAY_IGNORED: &[&str] = &[
 
 /// All groups, in the order in which a test's name is matched against them.
 pub fn all() -> impl Iterator<Item = &'static Group> {
-    TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS]).chain(ROTATING).chain([&SIMULATOR])
+    TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &DEBIAN_13]).chain(ROTATING).chain([&SIMULATOR])
 }
 
 /// The groups that CI runs for a commit, or `None` if `hash` is not a hash.
@@ -150,7 +153,7 @@ pub fn all() -> impl Iterator<Item = &'static Group> {
 #[must_use]
 pub fn of_commit(hash: &str) -> Option<Vec<&'static Group>> {
     let piece = usize::from_str_radix(hash.get(..7)?, 16).ok()? % ROTATING.len();
-    Some(TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &SIMULATOR, &ROTATING[piece]]).collect())
+    Some(TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &DEBIAN_13, &SIMULATOR, &ROTATING[piece]]).collect())
 }
 
 /// The group of a test that `cargo test` does not run, and the prefix by which the group lists it.

@@ -24,6 +24,7 @@ const RELEASE_SOURCES: &str = "build/release-sources";
 const RELEASE: &str = "build/release";
 const RELEASED_ENGINE: &str = "build/released-engine";
 const PLAIN_DEBIAN: &str = "build/plain-debian";
+const DEBIAN_13: &str = "build/debian-13";
 const LINUX_GUEST: &str = "build/linux-guest";
 
 /// The package selection of the cargo calls.
@@ -37,6 +38,7 @@ const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
 /// The builds that tests need besides their own, by the prefix of the test's name.
 const NEEDS: &[(&str, &[&str])] = &[
     ("lab/changes/belayd is upgraded", &[NEXT]),
+    ("lab/debian_13/", &[DEBIAN_13]),
     ("lab/linux_guests/", &[LINUX_GUEST]),
     ("lab/patch/", &[LINUX_GUEST]),
     ("lab/upgrade", &[RELEASE]),
@@ -119,6 +121,7 @@ pub fn jobs(folder: &Path, targets: &[Target]) -> Vec<Job> {
         build(RELEASE_SOURCES, Lane::Cargo, &[PROGRAMS], "tests/release/build sources"),
         tests(TESTS, Lane::Cargo, &[PROGRAMS], &format!("test --no-run {WORKSPACE}")),
         build(LINUX_GUEST, Lane::Build, &[], "tests/lab/linux/make"),
+        build(DEBIAN_13, Lane::Build, &[], "tests/lab/system trixie"),
         build(PLAIN_DEBIAN, Lane::Build, &[PACKAGES], "tests/fresh/host"),
         build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
         build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),

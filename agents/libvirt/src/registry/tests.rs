@@ -88,7 +88,55 @@ fn the_report_of_an_end_that_libvirt_has_noted_waits_for_its_event() {
 
     let mut silent = dies();
     silent.now += STOPPED_WAIT;
-    assert_eq!(silent.later(), gone(GoneReason::Died, Some(1), Witness::Pidfd));
+    assert_eq!(silent.later(), gone(GoneReason::Missing, Some(1), Witness::Pidfd), "it may have been migrated");
+}
+
+/// Plays libvirt's `events` with the exit of the process before each of them, and after the last. Returns the reports
+/// of the exit for each of these orders.
+fn reports_in_each_order(events: &[Change]) -> Vec<Vec<GoneReason>> {
+    let play = |exit: usize| {
+        let (mut scenario, mut sent) = (Scenario::new(), Vec::new());
+        for (position, change) in events.iter().enumerate() {
+            if position == exit {
+                // libvirt's status file is ahead of its events, and has long shown the first one.
+                sent.extend(scenario.registry.process_died(1, |_| true, scenario.now));
+            }
+            sent.extend(scenario.later());
+            // libvirt reports the stop only after the exit, but the agent may handle that event before the pidfd.
+            let alive = position < exit && !matches!(change, Change::Stopped { .. });
+            sent.extend(scenario.libvirt(change.clone(), alive));
+        }
+        sent.extend([scenario.dies(1), scenario.later()].concat());
+        let reason = |event| if let AgentEvent::Gone { why, .. } = event { Some(why) } else { None };
+        sent.into_iter().filter_map(reason).collect()
+    };
+    (0..=events.len()).map(play).collect()
+}
+
+/// libvirt 11 reports the signal with which it ends QEMU itself, and libvirt 9 does not.
+#[test]
+fn an_exit_has_libvirts_reason_in_any_order_of_events_and_with_or_without_a_signal() {
+    const SIGNAL: Change = Change::ShuttingDown { by_guest: false };
+    let exits = [
+        (Some("migration"), Stopped::Migrated, Some(GoneReason::Migrated)),
+        (Some("postcopy"), Stopped::Migrated, Some(GoneReason::Migrated)),
+        (Some("user"), Stopped::Migrated, Some(GoneReason::Migrated)),
+        (Some("user"), Stopped::Saved, Some(GoneReason::Saved)),
+        (Some("migration"), Stopped::Otherwise, Some(GoneReason::Interrupted)),
+        (None, Stopped::Otherwise, Some(GoneReason::Died)),
+        (None, Stopped::Reverted, None),
+    ];
+    for (pause, why, reported) in exits {
+        for signal in [None, Some(SIGNAL)] {
+            let events = [pause.map(|why| Change::Paused { why }), signal, Some(Change::Stopped { why })];
+            let events: Vec<Change> = events.into_iter().flatten().collect();
+            for (exit, reports) in reports_in_each_order(&events).into_iter().enumerate() {
+                assert_eq!(reports, Vec::from_iter(reported), "the process exits after {exit} of {events:?}");
+            }
+        }
+    }
+    let terminated = reports_in_each_order(&[SIGNAL, Change::Stopped { why: Stopped::Shutdown }]);
+    assert_eq!(terminated, [[GoneReason::Died]; 3]);
 }
 
 #[test]

@@ -2,12 +2,14 @@
 
 mod disks;
 mod everything;
+mod exits;
 mod local_state;
 mod total_loss;
 mod virsh;
 
 use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
+use belay_lab::disk::System;
 use belay_lab::suite::Suite;
 use belay_lab::{Guest, Host, until};
 use libtest_mimic::Trial;
@@ -18,13 +20,11 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(400);
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let small = suite("real_guests")
+    let small = suite("real_guests", || boot(System::usual()?))
         .scene("a guest keeps what it wrote to its snapshots", disks::follow_snapshots)
-        .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints)
-        .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
-        .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
-        .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu);
-    let linux = suite("linux_guests")
+        .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints);
+    let debian_13 = suite("debian_13", || boot(System::debian("trixie")?));
+    let linux = suite("linux_guests", || boot(System::usual()?))
         .scene(
             "the TPM, the UEFI variables and the checkpoints of a Linux guest follow it to each host",
             local_state::follow,
@@ -33,11 +33,25 @@ pub(crate) fn tests() -> Vec<Trial> {
             "a Linux guest with snapshots survives a migration, a kill, a reboot, a power cut and a total loss",
             everything::happens,
         );
-    [linux, small].into_iter().flat_map(Suite::tests).collect()
+    [linux, with_virsh(small), with_virsh(debian_13)].into_iter().flat_map(Suite::tests).collect()
 }
 
-fn suite(name: &'static str) -> Suite<Cluster> {
-    let boot = || Cluster::boot(&["h1", "h2", "h3"].map(|name| (name, "off")), &[Guest::new("count1")]);
+/// Adds the scenes that use libvirt's own tools. They run on two systems, because libvirt's versions report the same
+/// operation with different events.
+fn with_virsh(suite: Suite<Cluster>) -> Suite<Cluster> {
+    suite
+        .scene("only a guest that was killed counts as crashed, whatever ends its QEMU", exits::have_their_reasons)
+        .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
+        .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
+        .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu)
+}
+
+fn boot(system: System) -> Result<Cluster> {
+    let hosts = ["h1", "h2", "h3"].map(|name| (name, "off"));
+    Cluster::boot_on(system, "debug", &hosts, &[Guest::new("count1")], |_| Ok(()))
+}
+
+fn suite(name: &'static str, boot: fn() -> Result<Cluster>) -> Suite<Cluster> {
     Suite::new(name, boot).ready(settled).after_each(|cluster, _| cluster.check_guests())
 }
 
