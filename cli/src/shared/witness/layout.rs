@@ -366,6 +366,25 @@ mod tests {
     }
 
     #[test]
+    fn the_witness_of_release_0_4_0_opens_whole() {
+        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/data/stores/f2beb3b");
+        let settings = std::fs::read(format!("{stored}/node1/witness.json")).unwrap();
+        let settings: serde_json::Value = serde_json::from_slice(&settings).unwrap();
+        let key: Key = serde_json::from_value(settings["key"].clone()).unwrap();
+        let id: WitnessId = serde_json::from_value(settings["witnesses"][0]["id"].clone()).unwrap();
+        let mut tar = std::process::Command::new("tar");
+        let bytes = tar.args(["-xzOf", &format!("{stored}/witness.tar.gz")]).output().unwrap().stdout;
+
+        assert_eq!((bytes.len(), read_header(&bytes)), (BYTES, Header::Witness(id)));
+        for (slot, host) in [(0, 1), (1, 2), (2, 3)] {
+            let heartbeat = read_heartbeat(&key, id, slot, &bytes);
+            assert!(matches!(heartbeat, Slot::Beat(node, ..) if node == NodeId(host)), "{heartbeat:?}");
+        }
+        assert_eq!(read_heartbeat(&key, id, 3, &bytes), Slot::Empty);
+        assert_eq!(read_votes(&key, id, &bytes[votes_offset(0)..]), Some(Records::default()));
+    }
+
+    #[test]
     fn a_later_format_is_recognised() {
         assert_eq!(read_header(b"BELAYWIT\x02\0\0\0"), Header::Newer);
         assert_eq!(read_header(&[0; BLOCK]), Header::Foreign);
