@@ -1,6 +1,6 @@
 //! Planned changes of a cluster with a tie-breaker, and splits in the middle of them.
 
-use super::{QUORUM, failures, hosts, is_off, reunite, separate, split_count, use_two_node};
+use super::{QUORUM, failures, hosts, is_off, reunite, separate, split_count, tie_breaker_id, use_two_node};
 use crate::witness::{LUN, PATIENCE, link_lun, refuses, settled, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::{Cluster, package_files};
@@ -118,11 +118,16 @@ pub(super) fn lun(cluster: &Cluster) -> Result<()> {
     failures::splits(cluster)
 }
 
+/// Puts the packages of this build on the shared storage, and returns the command that installs them.
+fn upgrade_command(cluster: &Cluster) -> Result<String> {
+    package_files("debug")?.iter().try_for_each(|package| cluster.lab.share(package))?;
+    Ok(format!("dpkg --no-triggers --force-unsafe-io --install {SHARED}/*.deb"))
+}
+
 pub(super) fn upgrade(cluster: &Cluster) -> Result<()> {
     let [first, second] = hosts(cluster)?;
     use_two_node(cluster)?;
-    package_files("debug")?.iter().try_for_each(|package| cluster.lab.share(package))?;
-    let install = format!("dpkg --no-triggers --force-unsafe-io --install {SHARED}/*.deb");
+    let install = upgrade_command(cluster)?;
     let quorum_settings = || first.must("sed -n '/^quorum/,/^}/p' /etc/corosync/corosync.conf");
     let (before, settings) = (cluster.processes()?, quorum_settings()?);
 
@@ -141,4 +146,20 @@ pub(super) fn upgrade(cluster: &Cluster) -> Result<()> {
     ensure!(!first.must("belay witness status")?.contains("tie-breaker"), "the upgrade has turned the vote on");
     turn_on(cluster)?;
     failures::splits(cluster)
+}
+
+/// Each host reads the heartbeats and the claims of the other release, and the witness that the last release has made.
+pub(super) fn upgrade_with_vote(cluster: &Cluster) -> Result<()> {
+    use_two_node(cluster)?;
+    turn_on(cluster)?;
+    let (install, witness) = (upgrade_command(cluster)?, tie_breaker_id(cluster.host("h1")?)?);
+    for host in cluster.lab.hosts() {
+        let before = cluster.processes()?;
+        host.must(&format!("{install} && sync"))?;
+        settled(cluster)?;
+        ensure!(cluster.processes()? == before, "a guest was touched");
+        ensure!(tie_breaker_id(host)? == witness, "the upgrade has replaced the tie-breaker");
+        failures::splits(cluster)?;
+    }
+    Ok(())
 }
