@@ -17,6 +17,7 @@ mod migration;
 mod needs;
 mod part;
 mod pool;
+mod replaced_image;
 mod signs;
 mod values;
 
@@ -41,6 +42,7 @@ pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 pub use pool::Pool;
+pub use replaced_image::{ReplacedImage, replaced_image};
 pub use signs::SignsOfLife;
 pub use values::objections;
 

@@ -517,6 +517,9 @@ pub struct FoundDefinition {
     pub text: DefinitionText,
     /// Whether an administrator has rejected it in favour of the cluster's definition.
     pub reverted: bool,
+    /// What would be lost if it were adopted, in words: a newer version of the definition, or writes to a disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loses: Option<String>,
 }
 
 /// Parameters of `Domain`.

@@ -202,6 +202,9 @@ pub enum EntryPayload {
         version: u64,
         /// libvirt's definition, if it differs.
         text: Option<DefinitionText>,
+        /// The text is that of the running domain, and lacks what the cluster's definition has gained since its start.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        outdated: bool,
     },
     /// An edit of a VM in the proposer's libvirt was lost without being reverted, so the cluster keeps it aside.
     SetAside {

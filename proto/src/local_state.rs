@@ -47,6 +47,10 @@ pub struct LocalState {
     /// For each part whose current files the cluster could not get, the last files that it did get.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub older: BTreeMap<Part, PackedFiles>,
+    /// Definitions that were changed in libvirt, and that nobody has adopted or reverted. The start fails if one of them
+    /// replaces an image. Empty for a recovery, which always continues with the images that the VM was running on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undecided: Vec<DefinitionText>,
 }
 
 table! {

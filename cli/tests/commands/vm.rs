@@ -66,7 +66,7 @@ fn a_vm_with_a_path_gets_its_definition_from_the_cluster_instead() {
 
 /// A cluster whose libvirt on node2 has another definition.
 fn changed_in_libvirt() -> Script {
-    let found = FoundDefinition { node: NodeId(2), text: xml(2).into(), reverted: false };
+    let found = FoundDefinition { node: NodeId(2), text: xml(2).into(), reverted: false, loses: None };
     let definition = DefinitionReply { version: 4, text: Some(xml(1).into()), found: vec![found] };
     Script { definition, ..Script::new(alpha()) }
 }
@@ -81,6 +81,17 @@ fn a_change_in_libvirt_is_shown_and_adopted_word_for_word() {
     let text: DefinitionText = xml(2).into();
     let expected = ClusterRequest::Define { vm: "vm:web2".parse().unwrap(), text, replaces: 4 };
     assert_eq!(submitted.last().unwrap().request, Request::Cluster(expected));
+}
+
+#[test]
+fn a_change_that_would_lose_something_is_adopted_only_by_force() {
+    let mut script = changed_in_libvirt();
+    script.definition.found[0].loses = Some("it is old".to_owned());
+    let cluster = TestCluster::new(script);
+    let said = run(cluster.socket(), 200, "belay vm adopt web2 --yes");
+    assert!(said.status == 1 && said.err.contains("because it is old") && said.err.contains("--force"), "{said}");
+    assert!(cluster.daemon.submitted.lock().unwrap().is_empty());
+    assert_eq!(run(cluster.socket(), 80, "belay vm adopt web2 --force").status, 0);
 }
 
 #[test]

@@ -17,6 +17,7 @@
 //! A change that an administrator made in libvirt must never be lost without their decision. If a stop or a start
 //! discards one, the cluster keeps a copy (see `changes.rs`).
 
+mod before_start;
 mod changes;
 mod choices;
 mod mobility;
@@ -31,6 +32,7 @@ use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault};
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{DefinitionText, ServiceName, ServiceState};
+use changes::lacks_active_version;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +63,13 @@ pub(super) struct Definitions {
     due: BTreeSet<ServiceName>,
     /// The VM that the pending call is about.
     asked: Option<ServiceName>,
-    /// A start of that VM has begun since the call was made, so the answer may show the definition that the start
+    /// Those among the queued VMs for which libvirt has announced a change.
+    unread: BTreeSet<ServiceName>,
+    /// The pending call is about such a VM.
+    reads_edit: bool,
+    /// The VMs whose start or probe is waiting for their comparison.
+    held_back: BTreeSet<ServiceName>,
+    /// A start of the VM of the pending call has begun since the call was made, so the answer may show the definition that the start
     /// wrote.
     is_overtaken: bool,
     /// The VMs whose last call failed. The next sweep retries them.
@@ -166,6 +174,7 @@ impl Definitions {
     pub(super) fn redefined(&mut self, domain: &str) {
         let Ok(name) = ServiceName::of_kind(&self.kind, domain) else { return };
         self.due.insert(name.clone());
+        self.unread.insert(name.clone());
         self.defined.insert(name);
     }
 
@@ -201,9 +210,11 @@ impl Definitions {
         let services = &self.assignments.services;
         let next = loop {
             let kept = |name| services.get(name).filter(|assigned| assigned.definition.is_some());
-            let name = self.due.iter().find(|name| kept(name).is_none_or(&ready))?.clone();
+            let mut queue = self.held_back.intersection(&self.due).chain(&self.due);
+            let name = queue.find(|name| kept(name).is_none_or(&ready))?.clone();
             let found = kept(&name).cloned();
             self.due.remove(&name);
+            self.reads_edit = self.unread.remove(&name);
             if let Some(assigned) = found {
                 break assigned;
             }
@@ -227,7 +238,7 @@ impl Definitions {
             Ok(Answer::Definition(domain)) => {
                 let next = self.examine(&assigned, definition, domain);
                 if let Next::Call(_) = next {
-                    if self.is_overtaken || has_job(&name) {
+                    if self.is_overtaken || has_job(&name) || self.held_back.contains(&name) {
                         // A job has intervened, so the call would be based on a stale answer. For example, a `Define`
                         // during a first start would make libvirt choose a second MAC address. Reports are not held
                         // back like this, because after a stop the news about changed disks would be lost.
@@ -333,7 +344,8 @@ impl Definitions {
         if stored.in_file {
             let found = self.changed_besides_file(assigned, stored, domain);
             let otherwise = if is_stale { Next::Call(undefine()) } else { Next::Nothing };
-            return self.report_of_change(assigned, stored, domain, found.as_ref()).map_or(otherwise, Next::Report);
+            let news = self.report_of_change(assigned, stored, domain, found.as_ref(), false);
+            return news.map_or(otherwise, Next::Report);
         }
         if domain.persistent.is_none() {
             self.defined.remove(name);
@@ -371,13 +383,15 @@ impl Definitions {
             runs_here(assigned),
             written.and_then(|(_, _, rendered)| rendered.as_ref()),
         );
+        let outdated =
+            found != domain.persistent && found.as_ref().is_some_and(|live| lacks_active_version(stored, live));
         let rendered = written.and_then(|(_, _, rendered)| rendered.as_deref());
         let found =
             found.map(|text| with_running_disks(text, rendered, domain.running.as_deref().or(stored.text.as_deref())));
         let found = found.filter(|text| stored.text.as_ref() != Some(text) && text.len() <= DefinitionText::MAX_BYTES);
         let up_to_date =
             written.is_some_and(|(version, _, rendered)| *version == stored.version && *rendered == domain.persistent);
-        if let Some(news) = self.report_of_change(assigned, stored, domain, found.as_ref()) {
+        if let Some(news) = self.report_of_change(assigned, stored, domain, found.as_ref(), outdated) {
             return Next::Report(news);
         }
         // Leave an administrator's change in place until they adopt or revert it.

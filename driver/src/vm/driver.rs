@@ -101,6 +101,9 @@ impl VmDriver {
         // This must precede the outcomes of jobs that finish in this step. The cluster accepts a VM's final TPM state
         // and other local state only until it learns that the VM has stopped.
         self.out.extend(self.local_state.reports().into_iter().map(VmAction::Report));
+        if self.definitions.release() {
+            self.start_jobs();
+        }
         self.run_jobs(now);
         self.run_timers(now);
         self.call_for_lists(now);
@@ -297,8 +300,14 @@ impl VmDriver {
             if self.jobs.contains_key(&id.service) || already_done(&self.done, id) || self.postponed.contains(id) {
                 continue;
             }
-            self.monitor.job_began(&id.service);
             let uri = task.service.kind.agent_uri().unwrap_or(&self.settings.hypervisor);
+            if matches!(id.kind, Kind::Start | Kind::Probe)
+                && self.agents.get(uri).is_some_and(|up| *up)
+                && self.definitions.holds_back(&id.service)
+            {
+                continue;
+            }
+            self.monitor.job_began(&id.service);
             ensure_agent(&mut self.agents, uri, &mut self.out);
             match id.kind {
                 Kind::Start => self.starts.enqueue(id.service.clone()),
@@ -309,6 +318,7 @@ impl VmDriver {
             let mut task = task.clone();
             if task.id.kind == Kind::Start {
                 task.local_state.beside = self.definitions.files_beside(&task.id.service, &task.local_state.disks);
+                task.local_state.undecided = self.definitions.undecided(&task.id.service);
             }
             self.jobs.insert(task.id.service.clone(), Job::new(task, uri.clone()));
         }

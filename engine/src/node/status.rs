@@ -133,6 +133,7 @@ impl Node {
             node,
             text: found.text.clone(),
             reverted: found.reverted,
+            loses: definition.lost_by(found),
         });
         let (version, text) = (definition.version, definition.text.clone());
         Some(DefinitionReply { version, text, found: found.collect() })

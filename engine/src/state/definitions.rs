@@ -6,6 +6,7 @@
 //! the cluster has none.
 
 mod disks;
+mod losses;
 mod rename;
 mod set_aside;
 
@@ -28,6 +29,7 @@ use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, FeatureGate, Index, NodeId, RequestId, ServiceName, Since, Timestamp};
+pub use losses::Missed;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -81,6 +83,9 @@ pub struct FoundDefinition {
     pub differences: String,
     /// An administrator has reverted it. The host discards it, at the latest when the VM stops.
     pub reverted: bool,
+    /// What has happened since it was made.
+    #[serde(default, skip_serializing_if = "Missed::is_nothing")]
+    pub missed: Missed,
 }
 
 impl Definitions {
@@ -227,6 +232,11 @@ impl DefinitionEditor<'_> {
         };
         record.found.values_mut().for_each(|found| found.reverted = true);
         record.set_aside.clear();
+        let waits = self.services.get(vm).is_some_and(|service| service.needs_host());
+        if waits && self.context.has(FeatureGate::LeftImagesHoldStarts) {
+            // The change may be the reason why its starts have failed.
+            self.services.search_again(vm);
+        }
         self.services.refresh_on_hosts(vm);
         let text = format!("{by} decided to keep the definition in force");
         self.change(vm, |service| service.note(EventName::DefinitionReverted, text, Cause::Before));
@@ -241,6 +251,7 @@ impl DefinitionEditor<'_> {
         vm: &ServiceName,
         version: u64,
         text: Option<&DefinitionText>,
+        outdated: bool,
     ) {
         let present = self.definitions.records.get(vm).map_or(0, |record| record.version);
         // Ignore a comparison with an outdated version. The host compares again once it has the current one.
@@ -274,8 +285,13 @@ impl DefinitionEditor<'_> {
             None if in_file => format!("on {host_name}, libvirt has another definition than its file"),
             None => format!("libvirt on {host_name} has a definition, and the cluster has none"),
         };
-        let found = FoundDefinition { text: text.clone(), differences, reverted: false };
+        let mut found = FoundDefinition { text: text.clone(), differences, reverted: false, missed: Missed::default() };
         let record = self.definitions.records.entry(vm.clone()).or_default();
+        // The text continues an earlier change if it was edited again on the same host, or if a migration brought it.
+        let edited_again = record.found.get(&from).filter(|older| !older.reverted);
+        let moved = || record.undecided().find(|(host, older)| older.is_same(&found, *host != from));
+        found.missed = edited_again.or_else(|| Some(moved()?.1)).map(|older| older.missed).unwrap_or_default();
+        found.missed.version |= outdated;
         record.set_aside.retain(|(host, older)| !older.is_same(&found, *host != from));
         record.found.insert(from, found);
         self.services.refresh_on_hosts(vm);
@@ -308,6 +324,9 @@ impl DefinitionEditor<'_> {
             && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
         record.compare_set_aside(former.as_ref());
+        if self.context.has(FeatureGate::LeftImagesHoldStarts) {
+            record.note_missed_version(former.as_ref());
+        }
         let version = record.version;
         self.definitions.changed = self.context.index;
         self.checks.begin(self.context);
@@ -358,5 +377,5 @@ fn differences(own: &str, found: &str) -> String {
 belay_proto::since! {
     struct Definitions { FIRST: records, changed; }
     struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; }
-    struct FoundDefinition { FIRST: text, differences, reverted; }
+    struct FoundDefinition { FIRST: text, differences, reverted; V0_5: missed; }
 }

@@ -8,7 +8,7 @@ use super::journal::RecordedEvent;
 use super::services::record::ServiceRecord;
 use super::{ROUNDS_KEPT, State, fencing, membership, renamed, snapshot, view};
 use crate::life::Phase;
-use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Request};
+use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Request, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
 use belay_proto::{BootId, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
 use fencing::watchdog;
@@ -38,6 +38,9 @@ impl State {
             EntryPayload::Request { id, by, request } => self.apply_request(entry.from, id, by, request),
             EntryPayload::Outcome { service, epoch, outcome } => {
                 self.change(service, |service| service.apply_outcome(entry.from, *epoch, outcome));
+                if *outcome == WorkOutcome::Started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
+                    self.definitions.note_missed_start(service);
+                }
             }
             EntryPayload::Observation { service, epoch, seen } => {
                 self.change(service, |service| service.apply_observation(entry.from, *epoch, seen));
@@ -77,8 +80,8 @@ impl State {
             EntryPayload::Networks(domains) => self.services.note_networks(entry.from, domains),
             EntryPayload::TapPutBack(tap) => membership::health::note_tap(&mut self.context, entry.from, tap),
             EntryPayload::Delays(delays) => self.membership.note_delays(entry.from, self.context.time, *delays),
-            EntryPayload::FoundDefinition { vm, version, text } => {
-                self.edit_definitions().apply_found_definition(entry.from, vm, *version, text.as_ref());
+            EntryPayload::FoundDefinition { vm, version, text, outdated } => {
+                self.edit_definitions().apply_found_definition(entry.from, vm, *version, text.as_ref(), *outdated);
             }
             EntryPayload::SetAside { vm, text } => {
                 self.edit_definitions().apply_set_aside(entry.from, vm, text.as_ref())
@@ -159,7 +162,9 @@ impl State {
             Request::Cluster(request) => self.apply_cluster_request(id, (via, by), request),
             Request::Service(request) => {
                 let name = request.service();
-                if self.change(name, |service| service.accept_or_queue(id, request)).is_none() {
+                if let Some(reason) = self.reboot_refusal(request) {
+                    self.answer(id, Code::Failure, reason);
+                } else if self.change(name, |service| service.accept_or_queue(id, request)).is_none() {
                     self.answer(id, Code::NoService, format!("there is no service {name}"));
                 }
             }

@@ -232,6 +232,10 @@ pub struct AssignedDefinition {
     /// Whether the VM last stopped on this host with the active version. A different definition in libvirt then cannot
     /// be an outdated one.
     pub ended_here: bool,
+    /// Whether the VM has been off on purpose since it last ran, so that its next start is no recovery.
+    pub has_rested: bool,
+    /// If it has, and this host is starting it: the changes in libvirt on any host that await a decision.
+    pub undecided: Vec<DefinitionText>,
     /// The values that libvirt filled in where the definition leaves something open. `None` before protocol 12.
     pub choices: Option<belay_proto::definition::Choices>,
     /// The VM's name before a rename, which libvirt may still use.

@@ -28,7 +28,16 @@ pub(super) fn assigned_definition(
     let record = definitions.get(name);
     let found = record.and_then(|record| record.found.get(&me));
     let sets_aside = context.has(FeatureGate::VmsComeBackAsTheyWere);
+    let has_rested = service.host_history.has_rested;
+    let undecided = match record {
+        Some(record) if has_rested && service.phase.owner() == Some(me) => {
+            record.undecided().map(|(_, change)| change.text.clone()).collect()
+        }
+        _ => Vec::new(),
+    };
     let own = AssignedDefinition {
+        has_rested,
+        undecided,
         version: record.map_or(0, |record| record.version),
         lists_are_old: !define && service.host_history.snapshots_on.is_some_and(|host| host != me),
         disks: service.host_history.ran_on.map(|_| definitions.disks(name)),

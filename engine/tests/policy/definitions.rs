@@ -42,7 +42,7 @@ fn define(cluster: &mut Cluster, text: DefinitionText, replaces: u64) -> Verdict
 }
 
 fn found(cluster: &mut Cluster, on: NodeId, version: u64, text: Option<DefinitionText>) {
-    cluster.apply(on, EntryPayload::FoundDefinition { vm: a(), version, text });
+    cluster.apply(on, EntryPayload::FoundDefinition { vm: a(), version, text, outdated: false });
 }
 
 /// The text with which this host is told to start the VM.
@@ -407,4 +407,70 @@ fn a_renamed_vm_stays_disabled_and_keeps_what_the_cluster_knows_of_it() {
     assert_eq!((shop.state, own.choices, own.former_name), (ServiceState::Disabled, Some(choices), Some(a())));
     assert_eq!(shop.local_state.unwrap().carried.get(&Part::Tpm), carried.as_ref());
     assert_eq!(cluster.alarm_texts(), [""; 0]);
+}
+
+/// A cluster whose VM runs on node1 with the image `/a`, which an edit in libvirt there replaces by `/new`.
+fn with_a_moved_disk() -> Cluster {
+    let mut cluster = cluster();
+    define(&mut cluster, on("/a"), 1);
+    let mut cluster = cluster.started_on(ONE);
+    cluster.apply(ONE, EntryPayload::Disks { vm: a(), disks: disk("/a", "/a") });
+    found(&mut cluster, ONE, 2, Some(on("/new")));
+    cluster
+}
+
+/// For each undecided change, whether it has missed a version, and whether it has missed a start.
+fn missed(cluster: &Cluster) -> Vec<(bool, bool)> {
+    let changes = cluster.state.definition(&a()).unwrap().undecided();
+    changes.map(|(_, change)| (change.missed.version, change.missed.start)).collect()
+}
+
+#[test]
+fn a_start_after_a_rest_learns_of_undecided_changes_and_is_repeated_after_a_revert() {
+    let mut cluster = with_a_moved_disk();
+    for request in [ServiceRequest::Restart { service: a() }, ServiceRequest::Relocate { service: a(), target: None }] {
+        let id = cluster.ask(request);
+        assert!(cluster.answer(&id).is_some_and(|it| it.reason.contains("image /a of disk vda by /new")));
+    }
+    cluster.ask(ServiceRequest::Disable { service: a() });
+    cluster.ends(ONE, WorkOutcome::Stopped);
+    cluster.ask(ServiceRequest::Enable { service: a(), target: Some(TWO), by_domain: false });
+    cluster.ends(ONE, WorkOutcome::Looked { running: false });
+    for _ in 0..3 {
+        let host = cluster.record().phase.owner().unwrap();
+        assert_eq!(told(&cluster.state, host).undecided, [on("/new")]);
+        cluster.ends(host, WorkOutcome::StartFailed { reason: "replaced".into() });
+    }
+    assert_eq!(missed(&cluster), [(false, false)], "it can still be adopted");
+    asks(&mut cluster, ClusterRequest::RevertDefinition { vm: a() });
+    let host = cluster.record().phase.owner().expect("a start without backoff");
+    assert_eq!(told(&cluster.state, host).undecided, []);
+    cluster.ends(host, WorkOutcome::Started);
+    assert!(!told(&cluster.state, host).has_rested);
+}
+
+#[test]
+fn a_failover_ignores_a_replaced_image_and_marks_the_change() {
+    let mut cluster = with_a_moved_disk();
+    cluster.view(&[TWO, THREE]);
+    cluster.pass(10).fenced(ONE, 1);
+    let owner = cluster.record().phase.owner().unwrap();
+    assert_eq!((starts_with(&cluster.state, owner), told(&cluster.state, owner).undecided), (Some(on("/a")), vec![]));
+    assert_eq!(missed(&cluster), [(false, false)]);
+    cluster.ends(owner, WorkOutcome::Started);
+    assert_eq!(missed(&cluster), [(false, true)]);
+}
+
+#[test]
+fn a_change_stays_older_than_a_later_version_until_it_is_reverted() {
+    let mut cluster = cluster().started_on(ONE);
+    found(&mut cluster, ONE, 1, Some(xml(2)));
+    define(&mut cluster, xml(3), 1);
+    found(&mut cluster, ONE, 2, Some(xml(4)));
+    assert_eq!(missed(&cluster), [(true, false)], "the second edit builds on the first");
+    cluster.apply(ONE, EntryPayload::SetAside { vm: a(), text: None });
+    assert!(missed(&cluster)[0].0);
+    asks(&mut cluster, ClusterRequest::RevertDefinition { vm: a() });
+    found(&mut cluster, ONE, 2, Some(xml(1)));
+    assert_eq!(missed(&cluster), [(false, false)], "going back on purpose undoes nothing silently");
 }

@@ -14,7 +14,8 @@ crate::since! {
             Observation { service, epoch, seen }, Inventory { kind, boot, running },
             Unresponsive { kind, boot, running, reason }, Store { trouble }, CorosyncFile(file),
             CorosyncRead { text, trouble }, Facts { kind, host, domains }, Delays(delays),
-            StorageHangs { kind, domains; V0_4: other_files }, FoundDefinition { vm, version, text }, Checked { round, found },
+            StorageHangs { kind, domains; V0_4: other_files }, Checked { round, found },
+            FoundDefinition { vm, version, text; V0_5: outdated },
             DevicesChecked { problems; V0_4: version }, FenceOutcome { victim, attempt, outcome },
             SignOfLife { victim, attempt, sign }, Watchdog { asked, timeout }, WasReset { reason }, Leave { how },
             RingRuns, Silent { node, incarnation }, Tick;

@@ -8,14 +8,17 @@
 //! 2. a block job was ready to pivot when the host was lost, so that either image may be the current one, or
 //! 3. the directory has a newer overlay on top of it, as after a snapshot that the cluster did not hear of in time.
 //!
-//! An administrator overrides these checks by choosing an image with `belay vm use-disk`.
+//! An administrator overrides these checks by choosing an image with `belay vm use-disk`. `left_images` finds the other
+//! switches that the cluster did not hear of, and `refuse_replaced` those that were made by editing the definition.
 
 use super::faults::failed;
 use crate::direct_read::read_block;
 use crate::paths::StorageProber;
 use crate::qcow2::header;
 use crate::same_storage;
-use belay_config::definition::{Disk, VmDefinition, known_disks, ready_block_jobs, with_known_disks, without_chains};
+use belay_config::definition::{
+    Disk, VmDefinition, known_disks, ready_block_jobs, replaced_image, with_known_disks, without_chains,
+};
 use belay_proto::agent::Fault;
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::local_state::LocalState;
@@ -113,6 +116,18 @@ pub(super) fn check(paths: &StorageProber, definition: &VmDefinition, cluster_co
         }
     }
     Ok(())
+}
+
+/// Refuses to start a VM from an image that an undecided change in libvirt replaces. The administrator has probably
+/// copied the image, and what the VM wrote to the old one would be lost when they adopt the change.
+pub(super) fn refuse_replaced(name: &str, xml: &str, cluster_copy: &LocalState) -> Result<(), String> {
+    let replaced = |changed| replaced_image(Some(xml), &cluster_copy.disks, changed);
+    let Some(replaced) = cluster_copy.undecided.iter().find_map(|changed| replaced(changed)) else { return Ok(()) };
+    let name = word(name);
+    Err(format!(
+        "a change in libvirt {replaced}. To start the VM from the new image, run: belay vm adopt {name}. To start it \
+         from the old one, run: belay vm revert {name}"
+    ))
 }
 
 /// Returns `xml` with any newer images that the local libvirt's `persistent` definition names. That covers a domain

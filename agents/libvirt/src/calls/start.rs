@@ -23,8 +23,8 @@ use super::{claims, definition, disks, needs};
 use crate::dispatcher::OpenCall;
 use crate::left_images::check::refuse_outdated;
 use crate::log::log;
-use crate::native;
-use belay_config::definition::VmDefinition;
+use crate::{lookup, native};
+use belay_config::definition::{Drive, VmDefinition};
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
@@ -133,9 +133,36 @@ fn prepare_disks<'a>(
         return Ok(ControlFlow::Break(Answer::NeedsDisks(needed)));
     }
     disks::check(&session.context.paths, definition, vm.local_state)?;
-    refuse_outdated(&session.context.note_paths, definition, &start_disks.drives, vm.local_state).map_err(failed)?;
+    refuse_superseded(session, vm, definition, &start_disks.drives)?;
     start_disks.remove_stale_locks()?;
     Ok(ControlFlow::Continue(start_disks))
+}
+
+/// Fails if the domain would start from an image that it has left, or that a change in libvirt has replaced.
+fn refuse_superseded(
+    session: &Session<'_>,
+    vm: &Vm<'_>,
+    definition: &VmDefinition,
+    drives: &[Drive],
+) -> Result<(), Fault> {
+    let check = |xml: &str, definition: &VmDefinition, drives: &[Drive]| {
+        refuse_outdated(&session.context.note_paths, definition, drives, vm.local_state)
+            .and_then(|()| disks::refuse_replaced(vm.name, xml, vm.local_state))
+            .map_err(failed)
+    };
+    let result = check(vm.xml, definition, drives);
+    if result.is_ok() || !vm.local_state.ran_here {
+        return result;
+    }
+    // On the domain's last host, `define` may put the newer image in by itself. Ask libvirt only now, so that an
+    // ordinary restart needs no further call.
+    let known = session.ask("reading the definition", |connect| definition::persistent(connect, vm.name))?;
+    let newer =
+        known.and_then(|(_, own)| disks::with_newer_disks(&session.context.paths, vm.xml, &own, &vm.local_state.disks));
+    let Some(xml) = newer else { return result };
+    let definition = VmDefinition::read(&xml).map_err(|error| refused(&error))?;
+    let drives = session.ask("looking its disks up", |connect| Ok(lookup::resolved(connect, Drive::all(&xml))))?;
+    check(&xml, &definition, &drives)
 }
 
 fn activate_networks_and_pools(session: &Session<'_>, definition: &VmDefinition) -> Result<(), Fault> {

@@ -2,13 +2,16 @@
 //! symlink beside the old image, which the agent writes when it sees a running VM switch images (see the parent
 //! module).
 
-use super::note::{Image, Note, Successor, note_path};
+use super::note::{Image, Note, Stamp, Successor, note_path};
 use crate::paths::StorageProber;
 use crate::qcow2::IMAGES_MAX;
 use belay_config::definition::{Drive, Location, VmDefinition};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
+use nix::libc::O_NONBLOCK;
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// Fails if a disk that only this VM writes to is outdated, with a message that tells the administrator the options.
@@ -27,23 +30,42 @@ pub(crate) fn refuse_outdated(
         let source = vm.disks.iter().find(|disk| disk.target == drive.target).and_then(|disk| disk.source.as_ref());
         let last = cluster_copy.disks.iter().find(|known| known.target == drive.target);
         let same = last.filter(|known| known.now == source.map(ToString::to_string));
-        // If the cluster has seen the VM run, its own record is more reliable than a note. The notes are ignored if:
-        // - the VM last ran on this host (`ran_here`), even if the definition now names another image;
-        // - it last ran on another host (`ran_on`), and the cluster has either no record of this disk or one with the
-        //   same source as the definition (`last == same` covers both);
-        // - an administrator has chosen this image with `belay vm use-disk` (`chosen`).
-        let is_recovery = cluster_copy.ran_here || cluster_copy.ran_on.is_some() && last == same;
-        if is_recovery || same.is_some_and(|known| known.facts.chosen) {
+        // The notes are ignored for an image that an administrator has named since the VM last ran: with
+        // `belay vm use-disk`, as a further disk, or in place of another image if the VM starts on its last host.
+        let is_chosen = match same {
+            Some(known) => known.facts.chosen,
+            None => cluster_copy.ran_here || cluster_copy.ran_on.is_some() && last.is_none(),
+        };
+        if is_chosen {
             continue;
         }
-        let image = read_image(paths, path).ok_or_else(|| format!("the storage of {path} does not answer"))?;
-        let note = word(&note_path(&image.real).to_string_lossy());
-        let Some((successor, is_missing)) = last_successor(paths, vm, image) else { continue };
-
+        let image = match read_own_image(paths, path) {
+            Some(image) => image,
+            // Slow storage must not fail a restart in place. libvirt on this host knows of snapshots and commits.
+            None if cluster_copy.ran_here => continue,
+            None => return Err(format!("the storage of {path} does not answer")),
+        };
+        let (note, stamp) = (word(&note_path(&image.real).to_string_lossy()), image.stamp);
         // `belay vm use-disk` only replaces one path by another, in a disk that the cluster knows.
         let can_choose = same.is_some() && source.is_some_and(|source| source.kind == "file");
         let use_disk =
             |image: &str| format!("belay vm use-disk {} {} {}", word(&vm.name), word(&drive.target), word(image));
+        let Some((successor, is_missing)) = last_successor(paths, vm, image) else {
+            if let Some(base) = stamp.and_then(|stamp| committed_base(paths, vm, (path, stamp), cluster_copy)) {
+                let (to_base, to_overlay) = if can_choose {
+                    (format!("run, with the format of that file: {} --format FORMAT", use_disk(base)), use_disk(path))
+                } else {
+                    ("name that file in the VM's definition".to_owned(), format!("touch {}", word(path)))
+                };
+                return Err(format!(
+                    "Belay cannot tell which image of disk {} is the newest: the backing file {base} was written after \
+                     {path}, as by a block commit. If that commit has pivoted, {to_base}. If it was interrupted, the \
+                     backing file is incomplete, so run: {to_overlay}",
+                    drive.target,
+                ));
+            }
+            continue;
+        };
         let keep = match successor.format.as_str() {
             format @ ("qcow2" | "raw") if can_choose && successor.image.starts_with('/') => {
                 format!("run: {} --format {format}", use_disk(&successor.image))
@@ -61,6 +83,50 @@ pub(crate) fn refuse_outdated(
         ));
     }
     Ok(())
+}
+
+/// Finds a block commit that left no note, because no agent was running when it pivoted or the host died at that
+/// moment. Returns a backing file of the VM's image that was written after both that image and the note that it got as
+/// a backing file.
+///
+/// A commit that the loss of the host interrupted can look the same. The overlay is then the only complete image, so the
+/// agent cannot choose. On the VM's last host there is no such doubt, because libvirt's definition shows a pivot.
+fn committed_base<'a>(
+    paths: &StorageProber,
+    vm: &VmDefinition,
+    (overlay, own): (&str, Stamp),
+    cluster_copy: &'a LocalState,
+) -> Option<&'a str> {
+    cluster_copy.ran_on.as_ref()?;
+    let was_committed_to = |path: &&str| {
+        let Some(Image { note: Some(note), stamp: Some(now), .. }) = read_own_image(paths, path) else { return false };
+        note.successor.is_of(vm)
+            && note.successor.image == overlay
+            && note.stamp.inode == now.inode
+            && now.written > note.stamp.written.max(own.written)
+    };
+    // The claims list the backing files, so a VM without any needs no access to its storage here.
+    let backing = cluster_copy.claims.as_deref()?.iter().filter(|claim| !claim.writes && claim.path.starts_with('/'));
+    backing.map(|claim| claim.path.as_str()).find(was_committed_to)
+}
+
+/// Like [`read_image`], for an image that the VM is about to open.
+///
+/// An NFS client caches the absence of a note and the modification time of an image for up to a minute, which is longer
+/// than a failover takes. Opening the directory and the image makes it ask the server.
+fn read_own_image(paths: &StorageProber, path: &str) -> Option<Image> {
+    let owned_path = PathBuf::from(path);
+    let read = move || {
+        let open = |path: &Path| drop(File::options().read(true).custom_flags(O_NONBLOCK).open(path));
+        owned_path.parent().into_iter().for_each(open);
+        let image = Image::at(&owned_path).unwrap_or_default();
+        if image.note.is_none() || image.stamp.is_none() {
+            return image;
+        }
+        open(&image.real);
+        Image::at(&owned_path).unwrap_or_default()
+    };
+    paths.with_timeout(Path::new(path), read)
 }
 
 /// Returns `None` if the storage hangs. Any other error gives an empty `Image`, and is left for QEMU to report.

@@ -1,5 +1,5 @@
 //! The format of the note beside a superseded image: `.belay-left.web1.qcow2` for `web1.qcow2`. The note
-//! keeps a cluster that was restored from a backup from booting the VM on that outdated image (see the parent module).
+//! keeps a cluster that has not heard of the switch from booting the VM on that outdated image (see the parent module).
 //!
 //! Like `.belay-storage`, it is a dangling symlink whose target is the content. It is created atomically, the kernel
 //! limits its size, reading it opens no file, and libvirt's storage pools do not list it as a volume.

@@ -1,16 +1,18 @@
-//! A cluster that was restored from an older backup does not start a domain from an image that the domain has left.
+//! A domain does not start from an image that it has left, although the cluster has not heard of the switch.
 
 use crate::agent::{Agent, stop, wait_until};
 use crate::embedded::Embedded;
 use crate::guest::{uuid, with_disk};
 use crate::libvirtd::{Host, path};
 use belay_proto::agent::{Answer, CallKind};
+use belay_proto::disk_claims::DiskClaims;
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::local_state::LocalState;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
 
 /// A domain that runs on the image `old`. The path `new` is in another folder.
 struct Scene {
@@ -86,6 +88,12 @@ fn create(image: &Path) {
     run(Command::new("qemu-img").args(["create", "-q", "-f", "qcow2", path(image), "8M"]));
 }
 
+/// Stands in for a write by the guest.
+fn written(image: &Path) {
+    let file = fs::File::options().write(true).open(image).expect("an image");
+    file.set_modified(SystemTime::now()).expect("a new time");
+}
+
 fn xml(image: &Path) -> String {
     with_disk("web1", image, "").replace("type='raw'", "type='qcow2'")
 }
@@ -129,7 +137,7 @@ fn the_base_of_a_snapshot_in_another_folder_is_refused_until_it_is_chosen() {
 }
 
 #[test]
-fn the_source_of_a_block_copy_is_refused_but_never_in_a_failover() {
+fn the_source_of_a_block_copy_is_refused_until_the_guest_has_written_to_it_again() {
     let mut scene = Scene::new();
     let (old, new, newest) = (scene.old.clone(), scene.new.clone(), scene.new.with_extension("third"));
     for (from, to) in [(&old, &new), (&new, &newest)] {
@@ -141,7 +149,57 @@ fn the_source_of_a_block_copy_is_refused_but_never_in_a_failover() {
         fs::remove_file(deleted).expect("an image");
     }
     assert!(scene.restore(&old).is_err_and(|error| error.contains("missing on this host")));
+    for recovery in [failover(&old), LocalState { ran_here: true, ..knows(&old, false) }] {
+        assert!(scene.start(&old, recovery).is_err_and(|error| error.contains("belay vm use-disk")));
+    }
+    // The guest has run on the old image again, and its host could not remove the note.
+    written(&old);
     assert_eq!(scene.start(&old, failover(&old)), Ok(()));
+}
+
+#[test]
+fn a_commit_that_no_agent_has_seen_holds_a_failover_but_a_snapshot_does_not() {
+    let mut scene = Scene::new();
+    let (base, overlay) = (scene.old.clone(), scene.new.clone());
+    let start = |scene: &mut Scene| {
+        // The first answer has the claims, which the cluster grants.
+        scene.stop();
+        let local_state = LocalState { claims: Some(DiskClaims::default()), ..failover(&overlay) };
+        let call = CallKind::Start { name: "web1".into(), xml: xml(&overlay).into(), local_state };
+        let Ok(Answer::NeedsDisks(claims)) = scene.agent.call(call) else { panic!("no claims") };
+        scene.start(&overlay, LocalState { claims: Some(claims), ..failover(&overlay) })
+    };
+    // On a local file system, an image gets a claim only after this has marked its directory.
+    scene.agent.call(CallKind::Definition { name: "web1".into() }).expect("a definition");
+    scene.snapshot(&overlay);
+    // QEMU flushes the base after the overlay was created, so with an idle guest the base is the newer one.
+    written(&base);
+    scene.noted(&base, &overlay);
+    assert_eq!(start(&mut scene), Ok(()));
+
+    scene.agent.kill();
+    scene.host.virsh(&["blockcommit", "web1", "vda", "--active", "--pivot"]);
+    scene.host.virsh(&["destroy", "web1"]);
+    written(&base);
+    scene.agent = scene.host.agent();
+    let error = start(&mut scene).expect_err("the overlay may be outdated");
+    assert!(error.contains(&format!("belay vm use-disk web1 vda {}", path(&base))), "{error}");
+    // As after a commit that was cancelled.
+    written(&overlay);
+    assert_eq!(start(&mut scene), Ok(()));
+}
+
+#[test]
+fn an_undecided_change_holds_a_start_unless_it_is_a_snapshot_on_the_last_host() {
+    let mut scene = Scene::new();
+    let (old, new) = (scene.old.clone(), scene.new.clone());
+    scene.stop();
+    let local_state = LocalState { ran_here: true, undecided: vec![xml(&new).into()], ..knows(&old, false) };
+    let start = CallKind::Start { name: "web1".into(), xml: xml(&old).into(), local_state };
+    assert!(scene.agent.call(start.clone()).is_err_and(|fault| fault.message.contains("belay vm adopt web1")));
+    scene.snapshot(&new);
+    scene.agent.call(start).expect("it starts");
+    assert!(scene.host.virsh(&["domblklist", "web1"]).contains(path(&new)));
 }
 
 #[test]

@@ -13,13 +13,13 @@ use crate::shared::daemon::{call, connect_and_warn, named_member};
 use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use crate::shared::submit::new_id;
-use belay_config::definition::VmDefinition;
+use belay_config::definition::{VmDefinition, replaced_image};
 use belay_config::edit::Subject;
 use belay_config::model::Definition;
 use belay_proto::control::{DefinitionParameters, DefinitionReply, FoundDefinition};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{DefinitionText, ServiceName};
+use belay_proto::{DefinitionText, ServiceName, ServiceState};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -115,7 +115,13 @@ impl Vm<'_> {
         Ok(u8::from(!present.found.is_empty()))
     }
 
-    pub(super) fn adopt(&self, from: Option<&str>, yes: bool, console: &mut Console) -> Result<u8, Failure> {
+    pub(super) fn adopt(
+        &self,
+        from: Option<&str>,
+        yes: bool,
+        force: bool,
+        console: &mut Console,
+    ) -> Result<u8, Failure> {
         let (_, status) = connect_and_warn(self.socket, console)?;
         let from = from.map(|name| named_member(&status, name)).transpose()?;
         let present = self.present()?;
@@ -142,7 +148,23 @@ impl Vm<'_> {
             );
             return Err(Failure::of(text));
         }
+        if let Some(loss) = found.iter().find_map(|found| found.loses.as_ref()).filter(|_| !force) {
+            return Err(Failure::of(format!(
+                "the change to {name} was not adopted, because {loss}. See it with belay vm diff {name}. Then discard \
+                 it with belay vm revert {name}, or adopt it anyway with: belay vm adopt {name} --force"
+            )));
+        }
         validation::check_disks(self.socket, self.vm.name(), &first.text)?;
+        // This is no reason to refuse, because the administrator may be about to stop the VM and copy the image.
+        if status.services.iter().any(|service| service.name == self.vm && service.state == ServiceState::Started)
+            && let Some(replaced) = replaced_image(present.text.as_deref(), &[], &first.text)
+        {
+            console.print_error(&format!(
+                "Warning: the change {replaced}, but {name} is still writing to {}. Its next start, even in a failover, \
+                 loses those writes, unless you disable it and copy the image first.",
+                replaced.old
+            ));
+        }
         if present.text.is_none() && self.place()? != Definition::InCluster {
             console.print(&format!(
                 "Belay does not write the file of {name}, so the cluster will store its definition.\n"

@@ -65,7 +65,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             print_text(&defined(&name)?.text(version)?.1, with_passwords, console)
         }
         VmCommand::Diff { name, version, with } => defined(&name)?.diff(version, with, console),
-        VmCommand::Adopt { name, from, yes } => defined(&name)?.adopt(from.as_deref(), yes, console),
+        VmCommand::Adopt { name, from, yes, force } => defined(&name)?.adopt(from.as_deref(), yes, force, console),
         VmCommand::Revert { name } => defined(&name)?.revert(console),
         VmCommand::Edit { name } => defined(&name)?.edit(console),
         VmCommand::Baseline { name: Some(name) } => baseline::apply(&defined(&name)?, console),

@@ -139,8 +139,13 @@ Exit status: 0 no differences, 1 there are differences.")]
     /// Make a definition that was changed in libvirt the active one
     #[command(after_help = "\
 Use this after you have changed a VM with virsh or virt-manager. Until you do,
-Belay starts the VM from the active definition, without that change. Snapshots
-and disk changes are the exception, because Belay picks them up automatically.
+Belay starts the VM from the active definition, without that change. If the
+change replaces a disk image, Belay starts the VM only to recover it from a
+failure. Snapshots and disk changes of a running VM need no adoption, because
+Belay picks them up automatically.
+
+A change is refused if it would undo a newer version of the definition, or if it
+replaces an image from which the VM has been started since.
 
 Example:
   virsh edit web2 && belay vm adopt web2")]
@@ -153,6 +158,9 @@ Example:
         /// Do not ask for confirmation before removing the VM's path or xmlfile setting
         #[arg(long, short)]
         yes: bool,
+        /// Adopt the change even if that undoes a newer version or loses writes to a disk
+        #[arg(long)]
+        force: bool,
     },
     /// Discard the changes that were made to a VM's definition in libvirt
     #[command(after_help = "\

@@ -5,7 +5,7 @@
 //! `SetAside`, and the cluster keeps a copy that can still be adopted. In case of doubt, a change is treated as lost.
 
 use super::{Definitions, runs_here, same_apart_from_disks, same_devices_and_sizes, with_running_disks};
-use belay_config::definition::{differ_only_in_disks, with_cpu_of, with_known_disks};
+use belay_config::definition::{VmDefinition, differ_only_in_disks, replaced_image, with_cpu_of, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::entry::EntryPayload;
@@ -15,6 +15,8 @@ use belay_proto::{DefinitionText, OwnershipEpoch, ServiceName, ServiceState};
 pub(super) struct ChangeRecord {
     /// When this host last saw the change: the VM's epoch, and whether the domain ran.
     seen: Option<(OwnershipEpoch, bool)>,
+    /// The change that the last comparison has found.
+    pub(super) latest: Option<DefinitionText>,
     /// Whether the whole change was in the persistent definition, which survives the domain's exit.
     is_persistent: bool,
     /// For a definition in a file: libvirt's text before any change.
@@ -32,7 +34,11 @@ impl Definitions {
         stored: &AssignedDefinition,
         domain: &DomainDefinition,
         found: Option<&DefinitionText>,
+        outdated: bool,
     ) -> Option<EntryPayload> {
+        if let Some(record) = self.changes.get_mut(&assigned.service) {
+            record.latest = None;
+        }
         let is_known = match (&stored.found, found) {
             (None, None) => return None,
             // The XML of a running domain changes with its memory use, so compare a transient one by meaning.
@@ -43,6 +49,7 @@ impl Definitions {
         };
         let (vm, now) = (assigned.service.clone(), Some((assigned.epoch, domain.running.is_some())));
         let record = self.changes.entry(vm.clone()).or_default();
+        record.latest = found.cloned();
         let has_undecided_change = stored.sets_aside
             && stored.found.is_some()
             && !stored.reverted
@@ -62,7 +69,12 @@ impl Definitions {
         if found.is_some() {
             (record.seen, record.is_persistent) = (now, found == domain.persistent.as_ref());
         }
-        (!is_known).then(|| EntryPayload::FoundDefinition { vm, version: stored.version, text: found.cloned() })
+        (!is_known).then(|| EntryPayload::FoundDefinition {
+            vm,
+            version: stored.version,
+            text: found.cloned(),
+            outdated,
+        })
     }
 
     /// Handles a start that has overwritten libvirt's definition (`before`) with a new one (`now`).
@@ -147,7 +159,12 @@ impl Definitions {
             return stored.found.clone();
         }
         let unchanged = record.unchanged.get_or_insert_with(|| persistent.clone());
-        let text = if differ_only_in_disks(unchanged, persistent) {
+        // The cluster follows the disks only while the VM runs. After `belay vm use-disk`, libvirt's are merely older.
+        let known = stored.disks.as_deref().unwrap_or_default();
+        let is_moved = stored.has_rested
+            && known.iter().all(|disk| !disk.facts.chosen)
+            && replaced_image(Some(unchanged), known, persistent).is_some();
+        let text = if !is_moved && differ_only_in_disks(unchanged, persistent) {
             let running = if runs_here(assigned) { domain.running.as_ref() } else { None };
             with_cpu_of(unchanged, running.filter(|running| !same_apart_from_disks(unchanged, running))?).into()
         } else if domain.running.is_some() {
@@ -158,4 +175,20 @@ impl Definitions {
         };
         (text.len() <= DefinitionText::MAX_BYTES).then_some(text)
     }
+}
+
+/// Whether the definition of a running domain (`live`) lacks something that the active version has gained since the
+/// domain was started. It need not, because that version may itself be a live change that was adopted.
+pub(super) fn lacks_active_version(stored: &AssignedDefinition, live: &str) -> bool {
+    let (Some(active), Some(older)) = (&stored.text, &stored.started_with) else { return false };
+    let differences = |other: &str| match (VmDefinition::read(active), VmDefinition::read(other)) {
+        (Ok(active), Ok(other)) => active.differences(&other),
+        _ => Vec::new(),
+    };
+    let gained = differences(older);
+    if gained.is_empty() {
+        // The versions differ in details that Belay does not parse.
+        return active.lines().map(str::trim).any(|line| !older.contains(line) && !live.contains(line));
+    }
+    differences(live).iter().any(|difference| gained.contains(difference))
 }

@@ -430,3 +430,46 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
         assert_eq!(matches!(host.look(), Some(Next::Call(CallKind::Define { .. }))), is_replaced);
     }
 }
+
+#[test]
+fn a_start_after_a_rest_waits_for_an_announced_edit_and_gets_it_before_the_cluster() {
+    let on = |file: &str| -> DefinitionText {
+        let disk = format!("<devices><disk type='file'><source file='{file}'/><target dev='vda'/></disk></devices>");
+        written(1).replace("</domain>", &format!("{disk}</domain>")).into()
+    };
+    for (in_file, has_rested) in [(false, true), (true, true), (false, false), (true, false)] {
+        let mut host = Host::new();
+        let (vm, text) = (host.assigned.service.clone(), (!in_file).then(|| on("/a")));
+        *host.own() = AssignedDefinition { define: true, sets_aside: true, in_file, text, ..host.own().clone() };
+        (host.assigned.state, host.libvirt.running) = (ServiceState::Starting, None);
+        host.own().has_rested = has_rested;
+        host.defined(on("/a"));
+        host.does();
+        assert!(!host.definitions.holds_back(&vm));
+        host.defined(on("/new"));
+        assert_eq!(host.definitions.holds_back(&vm), has_rested);
+        host.look();
+        assert!(!host.definitions.holds_back(&vm));
+        assert_eq!(host.definitions.undecided(&vm), Vec::from_iter(has_rested.then(|| on("/new"))));
+        (host.own().found, host.own().reverted) = (Some(on("/new")), true);
+        host.look();
+        assert_eq!(host.definitions.undecided(&vm), []);
+    }
+}
+
+#[test]
+fn a_live_change_is_outdated_if_the_domain_lacks_the_active_version() {
+    let with_disk = |memory| {
+        let disk = "<devices><disk type='file'><source file='/b'/><target dev='vdb'/></disk></devices></domain>";
+        Some(written(memory).replace("</domain>", disk).into())
+    };
+    for (running, is_outdated) in [(1, true), (2, false)] {
+        let mut host = Host::new();
+        (host.own().text, host.own().started_with) = (Some(xml(2)), Some(xml(1)));
+        host.libvirt.running = with_disk(running);
+        let Some(Next::Report(EntryPayload::FoundDefinition { outdated, .. })) = host.look() else {
+            panic!("no change")
+        };
+        assert_eq!(outdated, is_outdated);
+    }
+}

@@ -7,7 +7,8 @@
 //! these texts as well.
 
 use super::disks::up_to_date;
-use super::{Definition, DefinitionEditor, FoundDefinition, check, check_text, differences, in_cluster};
+use super::{Definition, DefinitionEditor, FoundDefinition, Missed, check, check_text, differences, in_cluster};
+use crate::life::Phase;
 use crate::state::journal::Cause;
 use belay_config::definition::{VmDefinition, known_disks};
 use belay_proto::disks::KnownDisks;
@@ -83,14 +84,18 @@ impl DefinitionEditor<'_> {
         let text = text.or(reported.as_ref().map(|found| &found.text));
         let is_reverted = |text| reported.as_ref().is_some_and(|found| found.reverted && found.text == text);
         if let Some(text) = text.filter(|text| !is_reverted((*text).clone())) {
-            self.set_aside(from, vm, text);
+            let mut missed = reported.as_ref().map(|found| found.missed).unwrap_or_default();
+            // The report may arrive after the outcome of the start that has overwritten the change.
+            missed.start |= self.context.has(FeatureGate::LeftImagesHoldStarts)
+                && self.services.get(vm).is_some_and(|record| matches!(record.phase, Phase::Started { .. }));
+            self.set_aside(from, vm, text, missed);
         }
     }
 
-    fn set_aside(&mut self, from: NodeId, vm: &ServiceName, text: &DefinitionText) {
+    fn set_aside(&mut self, from: NodeId, vm: &ServiceName, text: &DefinitionText, missed: Missed) {
         let record = self.definitions.records.entry(vm.clone()).or_default();
         let differences = record.text.as_ref().map_or_else(String::new, |own| differences(own, text));
-        let lost = FoundDefinition { text: text.clone(), differences, reverted: false };
+        let lost = FoundDefinition { text: text.clone(), differences, reverted: false, missed };
         if record.text.as_ref() == Some(text)
             || record.undecided().any(|(host, other)| other.is_same(&lost, host != from))
         {
@@ -98,6 +103,7 @@ impl DefinitionEditor<'_> {
         }
         record.set_aside.insert(0, (from, lost));
         record.set_aside.truncate(KEPT);
+        self.services.refresh_on_hosts(vm);
         let (host_name, name) = (self.context.node_name(from), word(vm.name()));
         let note = format!(
             "it starts without the change that was made on {host_name}; to get that back: belay vm adopt {name}"
@@ -112,7 +118,10 @@ impl DefinitionEditor<'_> {
         }
         let ran_on = self.services.get(vm).and_then(|service| service.host_history.ran_on);
         let Some(record) = self.definitions.records.get_mut(vm) else { return };
-        record.set_aside.iter_mut().for_each(|(_, found)| found.follow(disks));
+        for (_, found) in &mut record.set_aside {
+            found.follow(disks);
+            self.services.refresh_on_hosts(vm);
+        }
         let mut elsewhere = Vec::new();
         for (host, found) in record.found.iter_mut().filter(|(_, found)| !found.reverted) {
             let Some(newer) = up_to_date(&found.text, disks) else { continue };
@@ -122,10 +131,10 @@ impl DefinitionEditor<'_> {
                 // libvirt on that host still has the old disks. Have it discard its definition, and keep an updated
                 // copy.
                 found.reverted = true;
-                elsewhere.push((*host, newer));
+                elsewhere.push((*host, newer, found.missed));
             }
             self.services.refresh_on_hosts(vm);
         }
-        elsewhere.iter().for_each(|(host, text)| self.set_aside(*host, vm, text));
+        elsewhere.iter().for_each(|(host, text, missed)| self.set_aside(*host, vm, text, *missed));
     }
 }

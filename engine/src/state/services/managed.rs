@@ -88,6 +88,7 @@ impl ManagedService<'_> {
         if boots || matches!(next.phase, Phase::Stopped { .. } | Phase::Disabled) {
             self.record.guest_cpu = None;
         }
+        self.note_rest(&next.phase);
         match next.reason {
             Some((happened, text)) => self.enter(next.phase, happened, text, cause),
             None => self.record.phase = next.phase,

@@ -151,6 +151,7 @@ pub(super) struct HostView {
     owner: Option<NodeId>,
     /// The host on which it ran last.
     ran_on: Option<NodeId>,
+    has_rested: bool,
     /// Since when it has been running nowhere. Its last host has seen every definition from before that time.
     rests_since: Option<Timestamp>,
     /// The only host where libvirt may start it without Belay.
@@ -188,6 +189,7 @@ impl IndexKeys {
                 hosts: phase.hosts(),
                 owner: phase.owner(),
                 ran_on: record.host_history.ran_on,
+                has_rested: record.host_history.has_rested,
                 rests_since: if phase.owner().is_none() {
                     record.host_history.ran_on.and(record.transition)
                 } else {

@@ -263,6 +263,10 @@ pub struct HostHistory {
     /// the disks are then newer than the saved memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved_on: Option<NodeId>,
+    /// The VM has been off on purpose since it last ran, so its next start is no recovery. An administrator may have
+    /// moved its disks meanwhile. Not recorded before protocol 14.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rested: bool,
 }
 
 impl ServiceRecord {
@@ -405,7 +409,7 @@ belay_proto::since! {
     struct LockWait { V0_4: held, since; }
     struct Moves { FIRST: asked, follows, failed, failure, rounds, retry_at, waits; V0_3: given_up, cancelled; V0_4: job; }
 
-    struct HostHistory { LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on; V0_3: may_have_run_on, restored; }
+    struct HostHistory { LOCAL_STATE: ran_on, by_hand_on, snapshots_on, saved_on; V0_3: may_have_run_on, restored; V0_5: has_rested; }
     struct LostEnd { FIRST: node, proof; }
     struct ServiceRecord {
         FIRST: phase, frozen, violation, last_owner, epoch, decided, transition, owned_since, down_since, restarts,

@@ -2,10 +2,32 @@
 //! state.
 
 use super::Services;
+use super::managed::ManagedService;
 use super::record::ServiceRecord;
 use crate::life::{Phase, StartWhen};
 use belay_proto::backup::SavedService;
-use belay_proto::{DefinitionText, NodeId, ServiceName, Size};
+use belay_proto::entry::GoneReason;
+use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName, Size};
+
+impl ManagedService<'_> {
+    /// Updates `has_rested` before the service enters the phase `next`. The present phase counts too, because a VM can
+    /// get there without a transition, for example when it is restored from a backup.
+    pub(super) fn note_rest(&mut self, next: &Phase) {
+        if self.name.kind() != ServiceName::VM || !self.context.has(FeatureGate::LeftImagesHoldStarts) {
+            return;
+        }
+        let rests = |phase: &Phase| {
+            matches!(
+                phase,
+                Phase::Disabled
+                    | Phase::Stopped { wanted: StartWhen::AtNextView | StartWhen::OnReturn { .. } }
+                    | Phase::EndedFrozen { how: GoneReason::GuestShutdown | GoneReason::Saved, .. }
+            )
+        };
+        let has_rested = self.record.host_history.has_rested || rests(&self.record.phase) || rests(next);
+        self.record.host_history.has_rested = has_rested && !matches!(next, Phase::Started { .. });
+    }
+}
 
 impl Services {
     /// A host has reported the size of a domain.

@@ -486,7 +486,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         match self.dice.below(5) {
             0 => EntryPayload::SetAside { vm, text },
             1 => EntryPayload::Choices { vm, choices: std::sync::Arc::new([(self.text(), self.text())].into()) },
-            _ => EntryPayload::FoundDefinition { vm, version, text },
+            _ => EntryPayload::FoundDefinition { vm, version, text, outdated: version % 3 == 2 },
         }
     }
 

@@ -1,0 +1,115 @@
+//! A VM never boots an image that it has left, or that an administrator has replaced. The check after each scene finds
+//! any write that a guest has lost.
+
+use super::{PATIENCE, Vm, hosts, lacks, said, shows};
+use anyhow::{Result, ensure};
+use belay_lab::cluster::Cluster;
+use belay_lab::{Host, until};
+
+pub(super) fn commit_while_cut_off(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "cut1", 9)?);
+    vm.add(first, "")?;
+    first.must("virsh snapshot-create-as cut1 s1 --disk-only --no-metadata")?;
+    shows(second, "belay vm show cut1", "cut1.s1")?;
+    first.silence_bmc(true)?;
+    first.cut_link()?;
+    until("the host knows that it is cut off", PATIENCE, || {
+        (cluster.lab.status_between_reboots(first)?["quorate"] == false).then_some(())
+    })?;
+    first.must("virsh blockcommit cut1 vda --active --pivot")?;
+    let counter = first.counter("/srv/vm/cut1.qcow2")?;
+    until("the guest writes to the base", PATIENCE, || {
+        first.counter("/srv/vm/cut1.qcow2").ok().filter(|now| *now > counter + 1)
+    })?;
+    first.silence_bmc(false)?;
+
+    let choose = "belay vm use-disk cut1 vda /srv/vm/cut1.qcow2 --format qcow2";
+    let has_booted = || cluster.lab.boots("cut1").is_ok_and(|boots| boots > 1);
+    until("the failover is held", PATIENCE, || {
+        (has_booted() || said(second, "belay status").ok()?.contains(choose)).then_some(())
+    })?;
+    ensure!(!has_booted(), "it has booted the overlay");
+    // The command is refused during each further attempt to start the VM.
+    let next = vm.boots_after(choose, || until(choose, PATIENCE, || second.must(choose).ok()))?;
+    first.heal_link()?;
+    first.power_on()?;
+    first.wait_booted(PATIENCE)?;
+    cluster.settled(&Vec::from_iter(cluster.lab.hosts()), PATIENCE)?;
+
+    // The markers of a finished backup do not hold up a failover, not even one that could not be removed.
+    next.must("virsh snapshot-create-as cut1 s2 --disk-only --no-metadata")?;
+    shows(next, "readlink /srv/vm/.belay-left.cut1.qcow2", "cut1.s2")?;
+    next.must("cp -P /srv/vm/.belay-left.cut1.qcow2 /srv/vm/stale && virsh blockcommit cut1 vda --active --pivot")?;
+    until("the cluster knows the base again", PATIENCE, || lacks(first, "belay vm show cut1", "cut1.s2").ok())?;
+    let counter = next.counter("/srv/vm/cut1.qcow2")?;
+    until("the guest writes", PATIENCE, || next.counter("/srv/vm/cut1.qcow2").ok().filter(|now| *now > counter + 1))?;
+    vm.boots_after("a power cut", || {
+        next.power_cut()?;
+        first.must("mv -T /srv/vm/stale /srv/vm/.belay-left.cut1.qcow2")
+    })?;
+    next.power_on()?;
+    next.wait_booted(PATIENCE)?;
+    vm.remove(first)
+}
+
+pub(super) fn moved_disk(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "move1", 10)?);
+    vm.add(first, "")?;
+    let move_disk = |from: &str, to: &str| {
+        format!(
+            "cp /srv/vm/move1.{from} /srv/vm/move1.{to} && EDITOR='sed -i s/move1.{from}/move1.{to}/' virsh edit move1"
+        )
+    };
+    let both = ["belay vm adopt move1", "belay vm revert move1"];
+    // The start is tried first on the host with the edit, and then on another one.
+    for (further, copy, decision) in [(0, "unused", both[1]), (1, "new", both[0])] {
+        let boots = cluster.lab.boots("move1")?;
+        let host = vm.serves()?;
+        let target = &hosts(cluster)?[(host.number + further) % 3].name;
+        host.must("belay disable vm:move1")?;
+        refused(host, &format!("{} && belay enable vm:move1 --to {target}", move_disk("qcow2", copy)), &both)?;
+        shows(second, "belay status", &format!("of disk vda by /srv/vm/move1.{copy}"))?;
+        ensure!(cluster.lab.boots("move1")? == boots, "it has booted the old image");
+        vm.boots_after_command(second, decision)?;
+    }
+    let host = vm.serves()?;
+    shows(host, "virsh domblklist move1", "move1.new")?;
+    lacks(second, "belay status", "belay vm adopt")?;
+
+    host.must(&move_disk("new", "stale"))?;
+    shows(second, "belay status", "move1.stale")?;
+    refused(second, "belay restart vm:move1", &both)?;
+    let host = vm.boots_after_command(host, "kill -KILL $(cat /run/libvirt/qemu/move1.pid)")?;
+    shows(host, "virsh domblklist move1", "move1.new")?;
+    refused(second, "belay vm adopt move1", &["has been started from /srv/vm/move1.new", "--force"])?;
+    second
+        .must("belay disable vm:move1 && cp /srv/vm/move1.new /srv/vm/move1.stale && belay vm adopt move1 --force")?;
+    let host = vm.boots_after_command(second, "belay enable vm:move1")?;
+    shows(host, "virsh domblklist move1", "move1.stale")?;
+    vm.remove(second)
+}
+
+pub(super) fn newer_version(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "both1", 11)?);
+    vm.add(first, "")?;
+    first.must("virsh desc both1 --config --title shop")?;
+    shows(second, "belay status", "belay vm adopt both1")?;
+    second.must("EDITOR='sed -i /memory.unit/s/32768/98304/' belay vm edit both1")?;
+    refused(second, "belay vm adopt both1", &["older version", "belay vm revert both1"])?;
+    second.must("belay vm revert both1")?;
+    shows(first, "virsh dumpxml both1 --inactive", "98304")?;
+    first.must("virsh desc both1 --config --title shop")?;
+    shows(second, "belay status", "belay vm adopt both1")?;
+    second.must("belay vm adopt both1")?;
+    shows(second, "belay vm show both1", "shop")?;
+    shows(second, "belay vm show both1", "98304")?;
+    vm.remove(second)
+}
+
+/// Runs a command that has to fail, and to say all of `wanted`.
+fn refused(host: &Host, command: &str, wanted: &[&str]) -> Result<()> {
+    let text = said(host, &format!("{command} || echo FAILED"))?;
+    ensure!(text.contains("FAILED") && wanted.iter().all(|part| text.contains(part)), "{command}: {text}");
+    eprintln!("   {text}");
+    Ok(())
+}
