@@ -27,10 +27,13 @@ fn run(draft: &mut Draft<'_>) {
     //
     // Only a majority can feed watchdogs, so a half that has won the witness's vote disarms its own. One of two hosts
     // that could not win would be reset when the other one dies, so both disarm while either has that problem.
+    //
+    // If the tie-breaker has split, both halves can win and disarm. Each would then wait for a reset of the other one
+    // that never comes, and start its services a second time. So any number of hosts disarm while they still can agree.
     let online = membership.online();
     let is_at_risk =
         has_tie_breaker && config.nodes.len() == 2 && context.has_witness() && !draft.overview().could_claim(&online);
-    let quorate = draft.are_majority(&online) && !is_at_risk;
+    let quorate = draft.are_majority(&online) && !is_at_risk && !draft.overview().tie_breaker_may_be_split();
     let wanted = |id: NodeId, record: &NodeRecord| {
         let emptied =
             record.mode.current == NodeMode::Maintenance && record.mode.drain.as_ref().is_none_or(|drain| drain.empty);

@@ -90,7 +90,11 @@ fn failure_alarm(overview: Overview<'_>, witness: &Witness) -> Option<Alarm> {
     if members.is_empty() {
         return None;
     }
-    let consequence = if overview.context.tie_breaker() == Some(witness) {
+    let breaks_ties = overview.context.tie_breaker() == Some(witness);
+    let consequence = if breaks_ties && overview.tie_breaker_may_be_split() {
+        "The hosts may be using different copies of it, so both halves could win a tie, and Belay does not rely on \
+         watchdogs. Mount the same storage on all hosts, or move the witness with: belay witness init"
+    } else if breaks_ties {
         "It may be unable to break a tie, so losing half of the hosts could cost the quorum"
     } else {
         "Failover still works, but may not notice a false proof of fencing"

@@ -47,16 +47,31 @@ impl State {
 }
 
 impl Overview<'_> {
-    /// Whether nothing is known that would keep these members from winning a claim.
-    pub(crate) fn could_claim(self, hosts: &[NodeId]) -> bool {
+    /// Whether members may be using different copies of the tie-breaker, as after its share was copied to a new server.
+    /// Both halves could then win.
+    ///
+    /// That is so if one member misses the heartbeat of another one that reads its own heartbeat back without a fault. A
+    /// member whose storage merely hangs or fails does not count, because it could not win.
+    pub(crate) fn tie_breaker_may_be_split(self) -> bool {
         let Some(witness) = self.context.tie_breaker() else { return false };
         let reports = &self.context.witnesses.access;
-        let access = |host: &NodeId| reports.get(host)?.get(&witness.id);
+        let mut missed = reports.values().filter_map(|report| report.get(&witness.id)).flat_map(|it| &it.misses);
+        self.context.has(FeatureGate::SplitTieBreakersDisarm) && missed.any(|host| self.uses_tie_breaker(*host))
+    }
+
+    /// Whether a member has reported that the tie-breaker works for it, and that it finds its own heartbeat there.
+    fn uses_tie_breaker(self, host: NodeId) -> bool {
+        let access = self.context.tie_breaker().and_then(|it| self.context.witnesses.access.get(&host)?.get(&it.id));
+        access.is_some_and(|it| it.fault.is_none() && !it.misses.contains(&host))
+    }
+
+    /// Whether nothing is known that would keep these members from winning a claim, and from being the only winner.
+    pub(crate) fn could_claim(self, hosts: &[NodeId]) -> bool {
+        if self.context.tie_breaker().is_none() || self.tie_breaker_may_be_split() {
+            return false;
+        }
         // A drained host has closed its witnesses, and opens this one only to claim it.
-        let works = |host: &NodeId| {
-            self.needs_no_heartbeat(*host)
-                || access(host).is_some_and(|it| it.fault.is_none() && !it.misses.contains(host))
-        };
+        let works = |host: &NodeId| self.needs_no_heartbeat(*host) || self.uses_tie_breaker(*host);
         hosts.iter().all(|host| works(host) && self.membership.get(*host).is_some_and(|it| it.store_trouble.is_none()))
     }
 

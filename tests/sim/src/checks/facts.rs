@@ -198,11 +198,19 @@ impl Sim {
     ///
     /// That is so while it is alone or inquorate, and while either store is hung or incomplete. The checks excuse the
     /// loss of these decisions only.
+    ///
+    /// The same holds for a half while some hosts use a clone of the tie-breaker. Each half then wins on its own storage,
+    /// and sees exactly what it would see if the other half were dead, so no program could go on in only one of them.
     pub(crate) fn decides_alone(&self, host: NodeId) -> bool {
         let is_together = |daemon: &Daemon| daemon.node.quorate() && daemon.node.state().online().count() > 1;
-        self.shape.two_node
-            && (!self.daemon(host).is_some_and(is_together)
-                || self.hosts.values().any(|h| h.disk.has_hung || h.disk.incomplete))
+        let is_half = |daemon: &Daemon| {
+            let state = daemon.node.state();
+            !state.are_majority(&Vec::from_iter(state.online()))
+        };
+        self.witness.is_cloned() && self.daemon(host).is_some_and(is_half)
+            || self.shape.two_node
+                && (!self.daemon(host).is_some_and(is_together)
+                    || self.hosts.values().any(|h| h.disk.has_hung || h.disk.incomplete))
     }
 
     /// The first invariant violation, if there was one.

@@ -77,6 +77,8 @@ pub enum Event {
     LocksOutliveHosts(u64),
     /// The witness fails for all hosts, or works again.
     Witness(Option<WitnessFault>),
+    /// These hosts use a clone of the witness from now on.
+    CloneWitness(Vec<NodeId>),
     /// A guest network, a hardware component or a systemd unit changes.
     Health(HealthEvent),
     /// The store of a host whose daemon does not run is damaged.
@@ -298,6 +300,9 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
     }
     if words.take("upgrade") {
         return Ok(Event::Upgrade(names.hosts(words)?));
+    }
+    if words.take("clone witness for") {
+        return Ok(Event::CloneWitness(names.hosts(words)?));
     }
     if words.take("power off") {
         return Ok(Event::PowerOff(names.hosts(words)?));

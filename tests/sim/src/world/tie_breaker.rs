@@ -23,7 +23,8 @@ const VOTE_LASTS_MS: u64 = 3000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
-    sectors: BTreeMap<Sector, (Key, Record)>,
+    /// The records on the witness and on its clone.
+    pub(super) sectors: [BTreeMap<Sector, (Key, Record)>; 2],
     /// The ring in which each host has the vote, and the run of the daemon that cast it.
     cast: BTreeMap<NodeId, (RingId, u64)>,
     /// A write that outlives its host. The protocol tolerates one for each record, so there is one for each host.
@@ -55,6 +56,11 @@ impl Sim {
         }
     }
 
+    fn sectors(&mut self, host: NodeId) -> &mut BTreeMap<Sector, (Key, Record)> {
+        let mounted = self.witness.mounted_by(host);
+        &mut self.witness.votes.sectors[mounted]
+    }
+
     fn access_copy_soon(&mut self, host: NodeId) {
         let takes = self.witness.latency();
         self.host_after(host, takes, HostEvent::Witness(WitnessEvent::AccessesCopy));
@@ -67,7 +73,7 @@ impl Sim {
         }
         let mut calls = std::mem::take(&mut self.witness_service(host).calls);
         let Some((id, place, call)) = calls.queue.front().cloned() else { return };
-        let done = fault.map_or_else(|| self.access(&place, &call, calls.copy, &mut calls.read), Err);
+        let done = fault.map_or_else(|| self.access(host, &place, &call, calls.copy, &mut calls.read), Err);
         calls.copy += 1;
         if done.is_err() || calls.copy == 2 {
             let read = std::mem::take(&mut calls.read);
@@ -81,10 +87,10 @@ impl Sim {
         self.witness_service(host).calls = calls;
     }
 
-    fn access(&mut self, place: &Place, call: &Call, copy: u8, read: &mut Records) -> Result<(), Fault> {
+    fn access(&mut self, host: NodeId, place: &Place, call: &Call, copy: u8, read: &mut Records) -> Result<(), Fault> {
         // A read can meet a record that is half written only while a rival writes, which is rare.
         let is_torn = *call == Call::Read && self.witness.is_torn() && self.witness.is_torn();
-        let sectors = &mut self.witness.votes.sectors;
+        let sectors = self.sectors(host);
         if let Call::Write(record) = call {
             sectors.insert(sector(place, record, copy), (place.key.clone(), record.clone()));
             return Ok(());
@@ -113,7 +119,7 @@ impl Sim {
     pub(crate) fn late_vote_lands(&mut self, host: NodeId) {
         if let Some((sector, place, record)) = self.witness.votes.late.remove(&host) {
             self.trace.fault(self.now, &format!("a write of node{host} lands late: {record:?}"));
-            self.witness.votes.sectors.insert(sector, (place.key, record));
+            self.sectors(host).insert(sector, (place.key, record));
         }
     }
 
@@ -124,12 +130,12 @@ impl Sim {
         let voters = status.members.iter().filter(|member| member.online).map(|member| member.id).collect();
         let Some(place) = node.state().place_of_vote(host) else { return };
         let mut records = Records::default();
-        self.witness.votes.sectors.values().for_each(|(_, record)| records.add(record.clone()));
+        self.sectors(host).values().for_each(|(_, record)| records.add(record.clone()));
         let claim = records.take_over(host, voters);
         self.trace.fault(self.now, &format!("an administrator lets node{host} take over"));
         for record in [Record::Ballot(claim.ballot), Record::Claim(claim)] {
             for copy in 0..2 {
-                self.witness.votes.sectors.insert(sector(&place, &record, copy), (place.key.clone(), record.clone()));
+                self.sectors(host).insert(sector(&place, &record, copy), (place.key.clone(), record.clone()));
             }
         }
         // The command counts as `belay ack-fence`, and its question names the loss of what was committed alone.

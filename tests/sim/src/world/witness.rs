@@ -14,7 +14,7 @@ use belay_proto::NodeId;
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Order, Pace, Scan, Setup};
 use belay_proto::witness::{Fault, Key};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The attributes of `<witness>`.
 pub(crate) const ATTRIBUTES: &str = r#" path="/dev/mapper/witness" id="000102030405060708090a0b0c0d0e0f""#;
@@ -77,7 +77,10 @@ pub(super) struct Service {
 #[derive(Debug)]
 pub(crate) struct SimWitness {
     rng: Rng,
-    records: BTreeMap<u16, Record>,
+    /// The heartbeats on the witness and on its clone.
+    records: [BTreeMap<u16, Record>; 2],
+    /// The hosts that have mounted the clone.
+    on_clone: BTreeSet<NodeId>,
     services: BTreeMap<NodeId, Service>,
     pub(super) votes: Votes,
     pub(crate) fault: Option<WitnessFault>,
@@ -91,7 +94,8 @@ impl SimWitness {
         let rng = Rng::new(seed.rotate_left(23));
         Self {
             rng,
-            records: BTreeMap::new(),
+            records: Default::default(),
+            on_clone: BTreeSet::new(),
             services: BTreeMap::new(),
             votes: Votes::default(),
             fault: None,
@@ -114,7 +118,28 @@ impl SimWitness {
     }
 
     pub(crate) fn write_lands(&mut self, record: Record) {
-        self.records.insert(record.slot, record);
+        self.records[self.mounted_by(record.host)].insert(record.slot, record);
+    }
+
+    /// 0 if the host uses the witness itself, and 1 if it uses the clone.
+    pub(super) fn mounted_by(&self, host: NodeId) -> usize {
+        usize::from(self.on_clone.contains(&host))
+    }
+
+    /// Copies the witness, as `cp -a` does when a file server is replaced, and mounts the clone on these hosts.
+    pub(crate) fn clone_for(&mut self, hosts: &[NodeId]) {
+        self.records[1] = self.records[0].clone();
+        self.votes.sectors[1] = self.votes.sectors[0].clone();
+        self.on_clone = hosts.iter().copied().collect();
+    }
+
+    /// Ends a fault or begins another one. In both cases all hosts use the witness itself again.
+    pub(crate) fn set_fault(&mut self, fault: Option<WitnessFault>) {
+        (self.fault, self.on_clone) = (fault, BTreeSet::new());
+    }
+
+    pub(crate) fn is_cloned(&self) -> bool {
+        !self.on_clone.is_empty()
     }
 }
 
@@ -258,7 +283,9 @@ impl Sim {
         service.is_reading = false;
         let Some((setup, pace)) = service.setup.clone().map(|setup| (setup, service.pace)) else { return };
         let Some(witness) = setup.witnesses.first().map(|witness| witness.id) else { return };
+        let mounted = self.witness.mounted_by(host);
         let SimWitness { rng, records, torn, .. } = &mut self.witness;
+        let records = &records[mounted];
         let says = records.values().filter(|it| it.message != Message::default());
         let messages = says.map(|it| (it.host, it.message.clone())).collect();
         let beats = setup.slots.iter().filter_map(|(&writer, slot)| match records.get(slot) {
