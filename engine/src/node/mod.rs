@@ -164,6 +164,9 @@ impl Node {
         }
         let Self { replica, tasks } = self;
         let now = step.now;
+        if tasks.request_needs_claim(replica, now) {
+            replica.ask_for_claim(step);
+        }
         replica.contest(step, |replica, half| tasks.claim_delay_ms(replica, half, now));
 
         // The configuration. A host that was removed begins to leave here, before it takes another request.

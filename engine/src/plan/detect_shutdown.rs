@@ -18,9 +18,6 @@ pub(super) const PLAN: Plan = Plan { run, due };
 
 /// A host's shutdown counts as part of a series if it begins within this time after another host has left.
 const IN_A_ROW_WITHIN: Span = Span::seconds(600);
-/// A shutdown expires this long after `shutdown_timeout`. Hosts that are still running by then have failed to power
-/// off.
-const EXPIRES_AFTER: Span = Span::seconds(600);
 
 fn run(draft: &mut Draft<'_>) {
     let Overview { context, membership, .. } = draft.overview();
@@ -42,7 +39,7 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    Some(expires(state, state.overview().context.shutdown.as_ref()?)).filter(|at| *at > state.time())
+    state.shutdown_expires().filter(|at| *at > state.time())
 }
 
 /// Whether hosts are being shut down one after another, so that this should be treated as a shutdown of the cluster.
@@ -74,14 +71,10 @@ fn review(state: &State, shutdown: &Shutdown) -> Option<ClusterOrder> {
     };
     if was_down && !new.is_empty() {
         Some(ClusterOrder::EndShutdown { why: "hosts have booted again" })
-    } else if expires(state, shutdown) <= state.time() {
+    } else if state.shutdown_expires().is_some_and(|at| at <= state.time()) {
         Some(ClusterOrder::EndShutdown { why: "its time has passed, and the hosts still run" })
     } else {
         let is_late = !old.is_empty() && present.keys().any(|id| !shutdown.boots.contains_key(id));
         is_late.then_some(ClusterOrder::ShutDownLateHosts)
     }
-}
-
-fn expires(state: &State, shutdown: &Shutdown) -> Timestamp {
-    shutdown.since + state.overview().context.shutdown_timeout() + EXPIRES_AFTER
 }

@@ -26,6 +26,10 @@ pub(super) const GOES_DOWN: &str = "the cluster shuts down";
 /// after 30 minutes (`JobTimeoutSec` of `reboot.target`), and the other units need some time to stop too.
 const LONGEST_SHUTDOWN: Span = Span::seconds(28 * 60);
 
+/// A shutdown expires this long after `shutdown_timeout`. Hosts that are still running by then have failed to power
+/// off.
+const EXPIRES_AFTER: Span = Span::seconds(600);
+
 /// A shutdown that an administrator or a UPS asked for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shutdown {
@@ -128,6 +132,11 @@ impl State {
         for id in shutdown.requests {
             self.answer(&id, Code::Aborted, why);
         }
+    }
+
+    /// When the shutdown of the cluster ends even if its hosts are still running.
+    pub(crate) fn shutdown_expires(&self) -> Option<Timestamp> {
+        Some(self.context.shutdown.as_ref()?.since + self.context.shutdown_timeout() + EXPIRES_AFTER)
     }
 
     /// The entry that told this boot of a host to power off.

@@ -11,13 +11,13 @@ use crate::shared::witness::votes::Votes;
 use crate::shared::witness::{saved_setup, watch};
 use belay_config::Cluster;
 use belay_config::model::Node;
-use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::MemberState;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::witness::service::Setup;
 use belay_proto::witness::vote::{Call, Place, Record, Records};
 use belay_proto::witness::{Fault, Witness};
+use belay_proto::{NodeId, NodeMode};
 use clap::Args;
 use std::path::Path;
 use std::time::Duration;
@@ -88,16 +88,22 @@ pub(super) fn run(socket: &Path, options: &TakeOver, console: &mut Console) -> R
     }
     access(&place, Call::Write(Record::Claim(claim)))?;
     console.print_now("Waiting for the witness's vote …\n")?;
+    let confirm = |node, console: &mut Console| {
+        let request =
+            ClusterRequest::AcknowledgeFence { node, storage_cut_off: false, ignore_ping: options.ignore_ping };
+        submit_expecting_success(socket, request.into(), "confirm that it is off", None, console)
+    };
+    // A drained host may claim the witness only once it has received a request. If this one fails, it is repeated below.
+    if status.members.iter().any(|host| host.local && host.mode != NodeMode::Active)
+        && let Some(host) = absent.first()
+    {
+        drop(confirm(host.id, console));
+    }
     let status = wait_until(socket, QUORATE_WITHIN, |_| None, console)?;
     let is_open = |state| matches!(state, MemberState::Lost | MemberState::Unknown | MemberState::Left);
     for host in status.members.iter().filter(|it| is_open(it.state) && absent.iter().any(|host| host.id == it.id)) {
-        let request = ClusterRequest::AcknowledgeFence {
-            node: host.id,
-            storage_cut_off: false,
-            ignore_ping: options.ignore_ping,
-        };
         // The cluster may have found the host off by itself, or have no need of the confirmation.
-        if let Err(failure) = submit_expecting_success(socket, request.into(), "confirm that it is off", None, console)
+        if let Err(failure) = confirm(host.id, console)
             && is_lost(socket, host.id, console)?
         {
             return Err(failure);

@@ -102,7 +102,9 @@ impl Replica {
             RingMessage::Quorate { round, term, time, after_outage } => {
                 self.vote_arrived(step, from, (round, term), (time, after_outage), observer)
             }
-            RingMessage::ReadyToClaim { round, term, stored } => self.ready_to_claim(from, (round, term), stored),
+            RingMessage::ReadyToClaim { round, term, stored } => {
+                self.ready_to_claim(step.now, from, (round, term), stored)
+            }
             RingMessage::ClaimWon { round, term } => self.claim_won(step, round, term),
             RingMessage::QuorumLost { round } => self.quorum_lost(step, round),
             RingMessage::Entry(entry) => self.entry(step, from, &entry, observer),

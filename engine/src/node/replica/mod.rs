@@ -146,7 +146,7 @@ use belay_config::Validated;
 use belay_proto::control::Phase;
 use belay_proto::entry::Entry;
 use belay_proto::ring::{RingId, RoundId};
-use belay_proto::{FeatureGate, Index, NodeId, Protocol, Timestamp};
+use belay_proto::{FeatureGate, Index, NodeId, Protocol, Term, Timestamp};
 use cached::CachedState;
 use clock::Clock;
 use commit::Commit;
@@ -180,6 +180,8 @@ pub(super) struct Replica {
     lost_round: Option<RoundId>,
     /// The id of the last call about ballots and claims.
     last_call: u64,
+    /// When a member last asked for a claim, and the last term before that.
+    claim_asked: Option<(u64, Term)>,
     /// Corosync has been given the witness's vote, and no majority has opened a term since.
     has_voted_in_ring: bool,
 }
@@ -213,6 +215,7 @@ impl Replica {
             unreadable: Unreadable::default(),
             lost_round: None,
             last_call: 0,
+            claim_asked: None,
             has_voted_in_ring: false,
             state: CachedState::new(state),
         }

@@ -107,11 +107,13 @@ impl Overview<'_> {
         let Some(record) = self.membership.get(host) else { return true };
         let is_closed = record.mode.current == NodeMode::Maintenance
             || matches!(record.node_state, NodeState::Leaving { how: Departure::Stop | Departure::ShutDown });
-        let in_doubt = || self.services.with(IndexKey::InDoubt);
-        is_closed
-            && record.has_reported()
-            && self.services.on(host).next().is_none()
-            && !in_doubt().any(|(_, service)| service.may_have_copy_on(host))
+        is_closed && record.has_reported() && !self.may_run_services(host)
+    }
+
+    /// Whether the state has a service on this host, or a copy of one may be there.
+    pub(crate) fn may_run_services(self, host: NodeId) -> bool {
+        self.services.on(host).next().is_some()
+            || self.services.with(IndexKey::InDoubt).any(|(_, service)| service.may_have_copy_on(host))
     }
 }
 

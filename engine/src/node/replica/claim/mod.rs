@@ -23,7 +23,7 @@ mod model;
 use super::Replica;
 use super::sync::{Joined, Stage};
 use crate::mutant::{self, Mutant};
-use crate::node::{Action, HEARTBEAT_MS, SILENT_AFTER_MS, Step};
+use crate::node::{Action, HEARTBEAT_MS, Now, SILENT_AFTER_MS, Step};
 use crate::state::Half;
 use attempt::{Attempt, End};
 use belay_proto::alarm::{Alarm, AlarmKind};
@@ -33,7 +33,7 @@ use belay_proto::text::clean;
 use belay_proto::witness::Fault;
 use belay_proto::witness::service::Order;
 use belay_proto::witness::vote::{Ballot, Base, Claim, Records};
-use belay_proto::{NodeId, Term, hash};
+use belay_proto::{NodeId, NodeMode, Term, hash};
 use std::collections::BTreeMap;
 
 /// After this time an access to the witness is reported as hanging.
@@ -43,11 +43,16 @@ const LOST_AFTER_MS: u64 = 30_000;
 /// A half leaves out a member that has been silent for this long. It must do so before its own watchdogs fire, which it
 /// cannot feed without that member.
 const LEFT_OUT_AFTER_MS: u64 = 3000;
+/// For how long a request makes an idle half claim the witness. That is longer than the request waits, so that the
+/// command succeeds when it is repeated after a slow attempt.
+const ASKED_FOR_MS: u64 = 60_000;
 
 /// A half's progress towards one term.
 #[derive(Debug, Default)]
 pub(super) struct Contest {
     has_announced: bool,
+    /// When this member last asked for a claim.
+    asked_ms: Option<u64>,
     /// The voters that are ready, with what they have on disk.
     ready: BTreeMap<NodeId, Base>,
     /// Only the lowest voter makes attempts.
@@ -76,6 +81,8 @@ enum Run {
 enum Obstacle {
     Refused(Claim),
     Fails(Fault),
+    /// The half is idle, and makes no attempt.
+    Abstains,
 }
 
 impl Replica {
@@ -95,6 +102,11 @@ impl Replica {
     /// The members that can vote, if they need the witness's vote to open a term.
     pub(super) fn half(&self) -> Option<Half> {
         self.half_without(&[])
+    }
+
+    /// Whether the members are a half that has no term yet.
+    pub(crate) fn is_tied(&self) -> bool {
+        !self.term_is_open && self.half().is_some()
     }
 
     fn half_without(&self, silent: &[NodeId]) -> Option<Half> {
@@ -123,8 +135,27 @@ impl Replica {
         }
     }
 
-    /// Takes the next step of a half that has no term yet. `delay_ms` says how long it lets the other half go first.
-    pub(crate) fn contest(&mut self, step: &mut Step, delay_ms: impl FnOnce(&Self, &Half) -> u64) {
+    /// Tells the lowest voter that a request is waiting on this host, by repeating `ReadyToClaim`.
+    ///
+    /// A message of its own could not be sent during a rolling upgrade. Older members ignore the repetition, and always
+    /// claim.
+    pub(crate) fn ask_for_claim(&mut self, step: &mut Step) {
+        let Some(Joined { id, term_votes, contest, .. }) = self.joined() else { return };
+        let Some(&stored) = contest.ready.get(&self.me()) else { return };
+        if contest.asked_ms.is_none_or(|at| step.now.ms_since(at) >= HEARTBEAT_MS) {
+            step.broadcast(RingMessage::ReadyToClaim { round: *id, term: term_votes.term(), stored });
+            self.contest_mut().into_iter().for_each(|contest| contest.asked_ms = Some(step.now.mono_ms));
+        }
+    }
+
+    /// Whether a member has recently asked for a claim, and no term has opened since.
+    pub(crate) fn is_asked_to_claim(&self, now: Now) -> bool {
+        self.claim_asked.is_some_and(|(at, term)| term == self.state.term() && now.ms_since(at) < ASKED_FOR_MS)
+    }
+
+    /// Takes the next step of a half that has no term yet. `delay_ms` says how long it lets the other half go first, or
+    /// that it must not begin an attempt at present.
+    pub(crate) fn contest(&mut self, step: &mut Step, delay_ms: impl FnOnce(&Self, &Half) -> Option<u64>) {
         if self.term_is_open || self.won().is_some() {
             return;
         }
@@ -146,10 +177,15 @@ impl Replica {
         match contest.run {
             Run::NotBegun if mutant::is(Mutant::HalfNeedsNoClaim) => self.end_attempt(step, End::Won),
             Run::NotBegun => match delay_ms(self, &half) {
-                0 => self.call_witness(step, Attempt::new(claim)),
-                delay_ms => self.set_run(Run::Pauses(now_ms + delay_ms)),
+                None => self.abstain(step),
+                Some(0) => self.call_witness(step, Attempt::new(claim)),
+                Some(delay_ms) => self.set_run(Run::Pauses(now_ms + delay_ms)),
             },
-            Run::Pauses(until_ms) if until_ms <= now_ms => self.call_witness(step, Attempt::new(claim)),
+            Run::Pauses(until_ms) => match delay_ms(self, &half) {
+                None => self.abstain(step),
+                Some(_) if until_ms <= now_ms => self.call_witness(step, Attempt::new(claim)),
+                Some(_) => {}
+            },
             Run::Calls { since_ms, .. } if step.now.ms_since(since_ms) > LOST_AFTER_MS => {
                 self.call_witness(step, Attempt::new(claim));
             }
@@ -174,6 +210,15 @@ impl Replica {
     fn set_run(&mut self, run: Run) {
         if let Some(contest) = self.contest_mut() {
             contest.run = run;
+        }
+    }
+
+    fn abstain(&mut self, step: &mut Step) {
+        self.set_run(Run::NotBegun);
+        // A refusal stays true, and tells the administrator more. A host that is only leaving has nothing to report.
+        let is_refused = self.joined().is_some_and(|it| matches!(it.contest.obstacle, Some(Obstacle::Refused(_))));
+        if !is_refused && self.own_record().is_some_and(|record| record.mode.current != NodeMode::Active) {
+            self.note_obstacle(step, Obstacle::Abstains);
         }
     }
 
@@ -238,9 +283,14 @@ impl Replica {
         self.claim_alarm().into_iter().for_each(|alarm| step.log(Severity::Critical, alarm.text));
     }
 
-    pub(super) fn ready_to_claim(&mut self, from: NodeId, (round, term): (RoundId, Term), stored: Base) {
-        if let Some(joined) = self.stage.joined(round).filter(|joined| joined.term_votes.term() == term) {
-            joined.contest.ready.insert(from, stored);
+    pub(super) fn ready_to_claim(&mut self, now: Now, from: NodeId, (round, term): (RoundId, Term), stored: Base) {
+        let Some(joined) = self.stage.joined(round).filter(|joined| joined.term_votes.term() == term) else { return };
+        // A repetition comes from `ask_for_claim`, whose request cannot wait for the end of a long pause.
+        if joined.contest.ready.insert(from, stored).is_some() && !self.term_is_open {
+            self.claim_asked = Some((now.mono_ms, self.state.term()));
+            if let Run::Pauses(until_ms) = &mut joined.contest.run {
+                *until_ms = (*until_ms).min(now.mono_ms + HEARTBEAT_MS);
+            }
         }
     }
 
@@ -272,6 +322,12 @@ impl Replica {
                  its storage works again, or the missing hosts are back. If neither is possible, see: belay help \
                  witness-refuses"
             )),
+            Obstacle::Abstains => format!(
+                "this host is drained, so it leaves the witness's vote to the missing hosts, and has no quorum. If they \
+                 are off, and VMs should start here, run: belay {} {} --off",
+                self.own_record()?.mode.current.word(),
+                self.state.node_name(self.me())
+            ),
         };
         Some(self.own_alarm(AlarmKind::WitnessRefuses, text))
     }

@@ -74,6 +74,16 @@ impl WitnessTask {
         self.tracks.advanced_ms(witness.id, host).is_some_and(|at| now.ms_since(at) <= limit_ms)
     }
 
+    /// Whether this host is reading the tie-breaker, and finds no new heartbeat of another host there. Reads that have not
+    /// begun, hang or fail show nothing.
+    pub(super) fn sees_no_writes(&self, replica: &Replica, host: NodeId, now: Now) -> bool {
+        let context = replica.state().overview().context;
+        let Some((witness, config)) = context.tie_breaker().zip(context.cluster()) else { return false };
+        let limit_ms = 2 * u64::from(config.totem.token_ms);
+        self.tracks.read_ms(witness.id, host).is_some_and(|at| now.ms_since(at) <= limit_ms)
+            && !self.has_just_written(replica, host, now)
+    }
+
     /// The request for a hand-over that a member is making to this host at present.
     pub(crate) fn request_to_this_host(&self, replica: &Replica, now: Now) -> Option<Request> {
         if replica.term_is_open() { None } else { messages::request_to_this_host(replica, &self.tracks, now) }
@@ -187,11 +197,13 @@ impl WitnessTask {
         }
         let is_unproven = |(_, absence): (NodeId, Absence)| absence == Absence::Unproven;
         let is_awaited = || state.victims().next().is_some() || state.held_claims().next().is_some();
+        // A drained host must see whether the other half is alive before it claims the tie-breaker.
+        let watches = || overview.absent_hosts().any(is_unproven) || replica.is_tied();
         let pace = if !context.has_witness() {
             Pace::Never
         } else if replica.term_is_open() && (is_awaited() || overview.awaits_readings()) {
             Pace::Urgent
-        } else if overview.needs_no_heartbeat(replica.me()) && !overview.absent_hosts().any(is_unproven) {
+        } else if overview.needs_no_heartbeat(replica.me()) && !watches() {
             Pace::Never
         } else {
             Pace::Routine

@@ -149,6 +149,11 @@ impl Tracks {
         })
     }
 
+    /// When the last read of a host's heartbeat on a witness ended.
+    pub(super) fn read_ms(&self, witness: WitnessId, host: NodeId) -> Option<u64> {
+        Some(self.0.get(&(witness, host))?.read_ms.1)
+    }
+
     /// When this host last saw a heartbeat advance on a witness.
     pub(super) fn advanced_ms(&self, witness: WitnessId, host: NodeId) -> Option<u64> {
         let track = self.0.get(&(witness, host))?;
