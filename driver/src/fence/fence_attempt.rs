@@ -10,6 +10,10 @@
 //! 3. It waits until the victim's `quorum_grace` and its head start in a two-node fence race have expired.
 //! 4. It runs the agent. The shell checks quorum immediately before that, and the attempt retries while there is none.
 //!
+//! `off` also succeeds if the victim was off already, so its success alone shows neither that the device belongs to the
+//! victim nor that Belay may power the victim on again. That is what the query is for, and it therefore gets the
+//! device's full timeout. `status_failed` says what happens without an answer.
+//!
 //! A false success would let a VM run on two hosts, and a device with a wrong address or port reports success after
 //! switching off another machine. So a method that cuts the power succeeds only if the victim also stops answering on
 //! its networks, and has left the corosync ring. The engine passes further restrictions in `FenceChecks`.
@@ -36,8 +40,8 @@ use std::time::Duration;
 
 /// The timeout for reading an agent's metadata.
 const METADATA_WITHIN: Duration = Duration::from_secs(10);
-/// The timeout of the `status` query. If the device is slower, the attempt goes on to switch the victim off.
-const STATUS_WITHIN: Duration = Duration::from_secs(5);
+/// How long a `status` query without a result may delay the next step, where that step need not wait for it.
+const SHORT_QUERY: Duration = Duration::from_secs(5);
 /// The interval between rounds of `status` queries, for work with `only_ask`.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 /// The maximum length, in characters, of a failure reason in the replicated history. The errors of eight methods fit.
@@ -68,6 +72,15 @@ enum DeviceError {
     Agent(String, DeviceFault),
 }
 
+impl DeviceError {
+    fn of_run(why: String, fault: Option<DeviceFault>) -> Self {
+        match fault {
+            Some(fault) => Self::Agent(why, fault),
+            None => Self::Failed(why),
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct FenceAttempt {
     pub(super) work: FenceWork,
@@ -82,6 +95,8 @@ pub(super) struct FenceAttempt {
     watchdog: Watchdog,
     /// The watchdog timer has expired, but corosync still lists the victim in the ring.
     awaits_ring: bool,
+    /// The methods are tried for the first time since the loss or, with `only_ask`, since this member began to poll.
+    is_first_round: bool,
     method: MethodProgress,
     /// Why the methods before the current one have failed.
     reasons: Vec<String>,
@@ -93,6 +108,7 @@ pub(super) struct FenceAttempt {
 impl FenceAttempt {
     pub(super) fn new(work: FenceWork) -> Self {
         Self {
+            is_first_round: work.may_be_off || work.only_ask,
             work,
             cancelled: false,
             outdated: false,
@@ -113,6 +129,7 @@ impl FenceAttempt {
                 // No method is left. A member that only polls starts over, since the other member may still succeed.
                 if self.work.only_ask {
                     self.method = MethodProgress::default();
+                    self.is_first_round = false;
                     self.reasons.clear();
                     self.faults.clear();
                     self.stage = Some(Stage::PollsAgainAt(context.now + ASK_AGAIN_AFTER));
@@ -142,7 +159,7 @@ impl FenceAttempt {
             // least one other device must have run, because a method that never switches off proves nothing.
             if remaining.iter().all(only_on) && !done.iter().all(only_on) {
                 // A device that has never reported "on" may point at an unused outlet, which is always off.
-                if self.is_unverified() && (self.work.only_ask || !self.method.switched_off) {
+                if self.is_unverified() && !self.method.found_on {
                     self.method_failed("", &DeviceError::NeverOn);
                     continue;
                 }
@@ -296,8 +313,9 @@ impl FenceAttempt {
         if call.queries_status_first {
             let purpose = Purpose::Status { device };
             let arguments = with_action(&call.arguments, power_cycle::STATUS);
-            let run = context.run(self.target(), &call.agent, arguments, STATUS_WITHIN, purpose, self.silence(&call));
-            self.stage = Some(Stage::QueriesStatus(call, run));
+            let within = self.status_timeout(&call);
+            let run = context.run(self.target(), &call.agent, arguments, within, purpose, self.silence(&call));
+            self.stage = Some(Stage::QueriesStatus(call, run, context.now));
             return None;
         }
         // The victim may still rejoin during `quorum_grace`, so its devices must not be switched yet.
@@ -315,6 +333,15 @@ impl FenceAttempt {
             context.run(self.target(), &call.agent, call.arguments.clone(), call.within, purpose, self.silence(&call));
         self.stage = Some(Stage::Fences(call, run));
         None
+    }
+
+    /// A query has the timeout of its device, with one exception. If the method may only be read, a dead device would
+    /// hold up the methods after it for nothing, so the first round passes over it quickly. A device that is merely
+    /// slow gets its time in the next round.
+    fn status_timeout(&self, call: &Call) -> Duration {
+        let only_reads = self.work.only_ask || self.refusal().is_some();
+        let is_last = self.method.position + 1 >= self.work.methods.len();
+        if only_reads && self.is_first_round && !is_last { call.within.min(SHORT_QUERY) } else { call.within }
     }
 
     /// The positions of the devices that cut the power in the current method. Empty if the method uses `fence_kdump`,
@@ -359,17 +386,36 @@ impl FenceAttempt {
         self.device_failed(context, DeviceError::StillAnswers { name: self.work.victim_name.clone(), place })
     }
 
-    /// Continues with the real action after a `status` query that reported "on" or failed.
-    fn continue_after_status(
+    /// Decides whether the device is switched although its `status` has failed. Usually it is, because the failure may
+    /// be transient, or the agent may have no `status`. In two cases the method fails instead:
+    ///
+    /// * The method is unverified. `off` would succeed at a wrong outlet that is off, and after it a correct outlet
+    ///   could never report "on".
+    /// * The query took long, as it does at a dead BMC. Agents begin `off` with the same query, so the next method
+    ///   would wait for that timeout twice. No time is lost during `quorum_grace`, after which the device may be back.
+    fn status_failed(
         &mut self,
         context: &mut AttemptContext<'_>,
-        mut call: Call,
-        how: &RunEnd,
+        call: Call,
+        since: Moment,
+        error: DeviceError,
     ) -> Option<AttemptEnd> {
+        let checks = &self.work.checks;
+        let needs_on = self.is_unverified() && !self.method.found_on && call.known().effect != FenceEffect::Condition;
+        let took_long = context.now > since + SHORT_QUERY && !checks.only_reads;
+        if !checks.is_test && (needs_on || took_long) {
+            return self.device_failed(context, error);
+        }
+        self.fence(context, Call { queries_status_first: false, ..call })
+    }
+
+    /// Continues with the real action after a `status` query that reported "on".
+    fn device_is_on(&mut self, context: &mut AttemptContext<'_>, mut call: Call, how: &RunEnd) -> Option<AttemptEnd> {
+        self.method.found_on |= call.known().effect != FenceEffect::Condition;
         if let Some((used, device)) = self.current_device().zip(self.current_fence_device()) {
             // "On" from a power device is a sign of life. From Ceph's blocklist it only means "not blocklisted", and
             // such a host may well be dead.
-            if matches!(how, RunEnd::Succeeded { .. } | RunEnd::FoundAnswering) && !device.is_blocklist() {
+            if !device.is_blocklist() {
                 context.note_sign(self.target(), SignOfLife::PoweredOn { device: device.name.clone() });
             }
             // `fence_ipmilan` sleeps for 2 s after "off", in case the BMC reports it too early. If the victim is
@@ -393,9 +439,20 @@ impl FenceAttempt {
         self.fence(context, call)
     }
 
+    /// The device was off already. If the victim has been on since it was lost, an earlier attempt or the member that
+    /// this one helps has switched it off, so it must be switched on again. Otherwise somebody else has done that,
+    /// and the victim stays off. The same holds while members may only read the device.
+    fn device_is_off(&mut self, context: &mut AttemptContext<'_>, call: &Call) -> Option<AttemptEnd> {
+        let is_by_belay = self.work.checks.was_on && !self.work.checks.only_reads && self.refusal().is_none();
+        self.method.switched_off |= is_by_belay;
+        self.method.device_is_done(call.is_power_cycle && is_by_belay);
+        self.next_device(context)
+    }
+
     fn device_succeeded(&mut self, context: &mut AttemptContext<'_>, call: &Call) -> Option<AttemptEnd> {
         let effect = call.known().effect;
         self.method.switched_off |= effect != FenceEffect::Condition;
+        self.method.found_on |= effect != FenceEffect::Condition;
         self.method.device_is_done(call.is_power_cycle);
         // A host in its crash kernel runs no VMs. Skip the remaining devices, which would interrupt its dump.
         if effect == FenceEffect::Dumps {
@@ -492,6 +549,9 @@ impl Attempt for FenceAttempt {
             self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         }
         self.work.checks.in_ring = work.checks.in_ring;
+        // The member that fences knows which devices it has switched itself. "On" from one power supply must not make
+        // it switch on another one, which it has found off.
+        self.work.checks.was_on |= self.work.only_ask && work.checks.was_on;
         if self.awaits_ring && !work.checks.in_ring && self.watchdog.due().is_some() {
             return self.watchdog_expired(context);
         }
@@ -501,7 +561,7 @@ impl Attempt for FenceAttempt {
 
     fn run(&self) -> Option<RunId> {
         match &self.stage {
-            Some(Stage::ReadsMetadata(_, run) | Stage::QueriesStatus(_, run) | Stage::Fences(_, run)) => Some(*run),
+            Some(Stage::ReadsMetadata(_, run) | Stage::QueriesStatus(_, run, _) | Stage::Fences(_, run)) => Some(*run),
             _ => None,
         }
     }
@@ -563,33 +623,33 @@ impl Attempt for FenceAttempt {
             (Some(Stage::QueriesStatus(..) | Stage::Fences(..)), RunEnd::StillAnswers { place }) => {
                 self.fail_as_still_answering(context, place, |method| SignOfLife::Outlived { method })
             }
-            (Some(Stage::QueriesStatus(call, _)), RunEnd::FoundOff) => {
-                // With `only_ask`, it was the other member's attempt that switched the victim off, so the victim must
-                // be switched on again. Otherwise it was off already, and stays off.
-                self.method.switched_off |= self.work.only_ask;
-                self.method.device_is_done(call.is_power_cycle && self.work.only_ask);
-                self.next_device(context)
+            (Some(Stage::QueriesStatus(call, ..) | Stage::Fences(call, _)), RunEnd::FoundOff) => {
+                self.device_is_off(context, &call)
             }
-            (Some(Stage::QueriesStatus(..)), _) if self.work.only_ask => {
+            (Some(Stage::QueriesStatus(..)), how) if self.work.only_ask => {
+                self.work.checks.was_on |= matches!(how, RunEnd::Succeeded { .. } | RunEnd::FoundAnswering);
                 self.device_failed(context, DeviceError::Failed("it does not say that the host is off".into()))
             }
-            (Some(Stage::QueriesStatus(call, _)), how) => match self.refusal() {
-                Some(refusal) => {
+            (Some(Stage::QueriesStatus(call, _, since)), how) => match (self.refusal(), how) {
+                (Some(refusal), _) => {
                     self.method_failed("", &refusal);
                     self.next_device(context)
                 }
-                None => self.continue_after_status(context, call, &how),
+                (None, RunEnd::Failed { why, fault }) => {
+                    self.status_failed(context, call, since, DeviceError::of_run(why, fault))
+                }
+                (None, how @ (RunEnd::Succeeded { .. } | RunEnd::FoundAnswering)) => {
+                    self.device_is_on(context, call, &how)
+                }
+                (None, _) => Some(AttemptEnd::Cancelled),
             },
             (Some(Stage::Fences(..)), RunEnd::Failed { .. }) if mutant::is(Mutant::FailedAgentConfirms) => {
                 self.method.device += 1;
                 self.next_device(context)
             }
             (Some(Stage::Fences(call, _)), RunEnd::Succeeded { .. }) => self.device_succeeded(context, &call),
-            (Some(Stage::Fences(..)), RunEnd::Failed { why, fault: Some(fault) }) => {
-                self.device_failed(context, DeviceError::Agent(why, fault))
-            }
-            (Some(Stage::Fences(..)), RunEnd::Failed { why, fault: None }) => {
-                self.device_failed(context, DeviceError::Failed(why))
+            (Some(Stage::Fences(..)), RunEnd::Failed { why, fault }) => {
+                self.device_failed(context, DeviceError::of_run(why, fault))
             }
             (Some(Stage::Fences(..)), RunEnd::Cancelled) => Some(AttemptEnd::Cancelled),
             (Some(Stage::Fences(..)), RunEnd::NotQuorate) if self.cancelled => Some(AttemptEnd::Cancelled),

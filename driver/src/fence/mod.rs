@@ -229,7 +229,8 @@ pub enum RunEnd {
         /// The agent's output; used for metadata only.
         output: String,
     },
-    /// The device says that the victim is off. Only with [`Purpose::Status`].
+    /// The device says that the victim is off. With [`Purpose::Fence`], the agent has succeeded and says that it had
+    /// nothing to switch. Not every agent says so.
     FoundOff,
     /// The device says that the victim is on, and the victim answers. Only with [`Purpose::Status`] and
     /// [`Run::silence`].

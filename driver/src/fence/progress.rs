@@ -15,6 +15,8 @@ pub(super) struct MethodProgress {
     pub(super) device: usize,
     /// Whether one of its devices has switched the victim off.
     pub(super) switched_off: bool,
+    /// Whether one of its devices has reported "on" or has been switched, so that not all of them were off already.
+    pub(super) found_on: bool,
     /// The positions of its devices that must switch the victim on again.
     pub(super) switch_on: Vec<u32>,
     /// Whether the warning about waiting for quorum has been logged.
@@ -61,8 +63,8 @@ pub(super) enum Stage {
     /// The call is delayed until this time, because there is no quorum, or the victim's `quorum_grace` or head start
     /// has not expired.
     Waits(Call, Moment),
-    /// The agent is running a `status` query.
-    QueriesStatus(Call, RunId),
+    /// The agent is running a `status` query, which was requested at this time.
+    QueriesStatus(Call, RunId, Moment),
     /// This member only polls (`only_ask`), and no method has reported "off" yet. The next round begins at this time.
     PollsAgainAt(Moment),
     /// All methods have failed, or there are none, so the attempt waits for the victim to self-fence.

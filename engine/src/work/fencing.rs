@@ -11,7 +11,7 @@ use crate::state::fencing::{Attempt, Fencing, Victim, blocklist, switch_on_devic
 use crate::state::membership::Membership;
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Cluster, Device, Node};
-use belay_proto::NodeId;
+use belay_proto::{FeatureGate, NodeId};
 use std::sync::Arc;
 
 /// The fence work of one member.
@@ -44,6 +44,12 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
         checks
             .refused
             .extend(methods.iter().enumerate().filter_map(|(at, it)| Some((at, state.blocklist_gap(node, it)?))));
+        let may_be_off = is_first_try(membership, victim, attempt)
+            && membership.node_state(node) == Some(&NodeState::Lost { host_alive: false });
+        if !context.has(FeatureGate::SlowDevicesAreVerified) {
+            // The state does not record whether the victim was on, so assume that once a device may have been switched.
+            checks.was_on = only_ask || !may_be_off;
+        }
         let work = FenceWork {
             victim: node,
             victim_name: context.node_name(node),
@@ -51,8 +57,7 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
             only_ask,
             head_start: attempt.head_start,
             watchdog: if only_ask { None } else { membership.get(node).and_then(watchdog::reset_within) },
-            may_be_off: is_first_try(membership, victim, attempt)
-                && membership.node_state(node) == Some(&NodeState::Lost { host_alive: false }),
+            may_be_off,
             checks,
             methods,
             devices: blocklist::devices_for(context, membership, node),
@@ -64,9 +69,8 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
 
 /// Whether it is certain that no member has yet told a device to power the victim off.
 ///
-/// Only then does "already off" mean that the host was off before, and should stay off. An earlier attempt may have
-/// powered it off without reporting that, and so may this attempt if the fencing member's daemon has restarted since.
-/// In those cases Belay has to power the host on again.
+/// Only such an attempt queries the devices before it switches them. A retry begins with "off", so that a device whose
+/// `status` never answers can still fence the host.
 fn is_first_try(membership: &Membership, victim: &Victim, attempt: &Attempt) -> bool {
     let began = membership.get(attempt.by).map(|by| by.since);
     attempt.number == victim.first_attempt && began.is_some_and(|began| began <= attempt.since)

@@ -17,6 +17,9 @@ use tokio::sync::{mpsc, watch};
 /// How much of an agent's output goes into the reason of a failure.
 const REASON_CHARS: usize = 300;
 
+/// What `fencing.py`, the library of the standard agents, prints when the action `off` has found nothing to switch.
+const ALREADY_OFF: &str = "Success: Already OFF";
+
 /// The time between SIGTERM and SIGKILL for an agent that only queries `status`.
 const STATUS_KILL_GRACE: Duration = Duration::from_millis(200);
 
@@ -111,6 +114,9 @@ async fn run_agent(
     Ok(match ended {
         // Pass on only the metadata, which the driver needs. Other output may contain secrets.
         Ended::Success if run.purpose == Purpose::Metadata => RunEnd::Succeeded { output: captured.text() },
+        Ended::Success if matches!(run.purpose, Purpose::Fence { .. }) && captured.text().contains(ALREADY_OFF) => {
+            RunEnd::FoundOff
+        }
         Ended::Success => RunEnd::Succeeded { output: String::new() },
         Ended::Exit(2) if matches!(run.purpose, Purpose::Status { .. }) && says_off(&captured.text()) => {
             RunEnd::FoundOff

@@ -121,3 +121,48 @@ fn the_status_of_sbd_is_no_proof() {
     host.expect("fence_sbd reboot of node2 with quorum", succeeded());
     assert_eq!(host.reported(), [confirmed(2, 1, "m1")]);
 }
+
+#[test]
+fn a_device_that_is_only_read_gets_its_full_time_once_the_other_methods_have_had_their_turn() {
+    let mut host = Host::new();
+    host.list_work(&[FenceWork { only_ask: true, ..work(2, 1, &[&[("bmc", "off")], &[("pdu", "off")]]) }]);
+    for (agent, seconds, pause) in [("bmc", 5, 0), ("pdu", 60, 2), ("bmc", 60, 0)] {
+        assert_eq!(host.runs[0].within, Duration::from_secs(seconds));
+        host.expect(&format!("{agent} status of node2"), failed());
+        host.wait(Duration::from_secs(pause));
+    }
+}
+
+#[test]
+fn on_from_one_supply_lets_an_unverified_method_switch_the_others_but_off_does_not() {
+    for first in [succeeded(), RunEnd::FoundOff] {
+        let mut host = Host::new();
+        let mut work = work(2, 1, &[&[("psu1", "reboot"), ("psu2", "reboot")]]);
+        work.checks.unverified.insert(0);
+        work.checks.was_on = true;
+        host.list_work(&[work]);
+        host.expect("psu1 status of node2", first.clone());
+        if first == RunEnd::FoundOff {
+            host.expect("psu2 status of node2", failed());
+            assert!(host.runs.is_empty() && matches!(host.reported()[..], [(2, 1, FenceOutcome::Failed { .. })]));
+        } else {
+            host.expect("psu1 off of node2 with quorum", succeeded());
+            host.expect("psu2 status of node2", failed());
+            host.expect("psu2 off of node2 with quorum", succeeded());
+            assert_eq!(host.reported(), [confirmed_and_on(2, 1, "m1", &[0, 1])]);
+        }
+    }
+}
+
+#[test]
+fn a_supply_that_was_off_already_is_not_switched_on_with_the_other_one() {
+    let mut host = Host::new();
+    let mut work = FenceWork { may_be_off: true, ..work(2, 1, &[&[("psu1", "reboot"), ("psu2", "reboot")]]) };
+    host.list_work(std::slice::from_ref(&work));
+    host.expect("psu1 status of node2", succeeded());
+    work.checks.was_on = true;
+    host.list_work(&[work]);
+    host.expect("psu1 off of node2 with quorum", succeeded());
+    host.expect("psu2 status of node2", RunEnd::FoundOff);
+    assert_eq!(host.reported(), [confirmed_and_on(2, 1, "m1", &[0])]);
+}

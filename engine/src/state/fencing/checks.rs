@@ -22,6 +22,12 @@ pub struct FenceChecks {
     /// The indexes of the methods that have never reported "on". They may be miswired, so finding the victim already
     /// off proves nothing.
     pub unverified: BTreeSet<usize>,
+    /// The victim is in the ring and is fenced on request, and no watchdog resets it meanwhile. Whether it leaves the
+    /// ring then shows whether a method is wired correctly, even if its devices cannot report their status.
+    pub is_test: bool,
+    /// The victim has had power since it was lost. Only then is it Belay's doing if a device turns out to be off
+    /// already, and Belay powers the victim on again. This changes during an attempt.
+    pub was_on: bool,
     /// The methods that must not be used, by index, each with the reason.
     pub refused: BTreeMap<usize, String>,
     /// The refused methods whose devices may still be queried. If they report "off", that is a proof.
@@ -57,7 +63,10 @@ impl Fencing {
             self.may_read(context, membership, id, &method.name) == Some(true)
                 && refusal(config, node, victim, storage, method).is_none()
         };
+        let in_ring = membership.view().is_some_and(|view| view.hosts.contains(&id));
         FenceChecks {
+            is_test: in_ring && self.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
+            was_on: victim.was_on,
             only_reads: self.quorum_grace_until(context, membership, id).is_some(),
             unverified: methods
                 .iter()
@@ -71,7 +80,7 @@ impl Fencing {
             addresses: config.addresses_to_ping(node),
             // When fencing on request, the state itself waits for the host to leave the ring (`on_request.rs`), so the
             // driver need not.
-            in_ring: !self.is_asked_for(id) && membership.view().is_some_and(|view| view.hosts.contains(&id)),
+            in_ring: in_ring && !self.is_asked_for(id),
             silent_within: silent_within(config),
         }
     }

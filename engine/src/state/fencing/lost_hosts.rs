@@ -95,6 +95,7 @@ impl State {
             FenceOutcome::Confirmed { method, switch_on } => {
                 if let Some(proof) = self.fencing.confirmed(context, from, node, number, outcome, silence) {
                     super::wrong_devices::note_method_works(&mut self.fencing, node, method);
+                    self.fencing.verify_method(context, node, method);
                     self.mark_down(node, &proof);
                     self.membership.note_how_fenced(&self.context, node, outcome, is_running);
                     resource_groups::keep_addresses(self, node, addresses);

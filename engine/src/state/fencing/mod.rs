@@ -62,7 +62,7 @@ use awaited::Awaited;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{NodeId, RequestId, Span, Timestamp};
+use belay_proto::{FeatureGate, NodeId, RequestId, Span, Timestamp};
 use on_request::FenceRequest;
 use proof::FencedProof;
 use serde::{Deserialize, Serialize};
@@ -320,6 +320,8 @@ impl Fencing {
         };
         let id = context.note(node_event(EventName::FencingAttempted, node, text), cause);
         victim.no_method = false;
+        victim.was_on |= context.has(FeatureGate::SlowDevicesAreVerified)
+            && membership.node_state(node) == Some(&NodeState::Lost { host_alive: true });
         victim.cause = Some(id);
         let reset_at = membership.get(node).and_then(watchdog::reset_within).map(|within| context.time + within);
         let (decided, since) = (context.index, context.time);

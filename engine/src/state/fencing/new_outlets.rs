@@ -3,7 +3,8 @@
 //! A typo can point a method at a machine that is powered off. `false_off.rs` detects that within about half a minute,
 //! but a network partition before then would start the host's VMs a second time. "Already off" is therefore not
 //! accepted from a changed method until a member has read "on" from it, which takes a few seconds if the device is
-//! correct.
+//! correct. Nor is the method switched before that, because the action "off" also succeeds at an outlet that is off
+//! already. For a device that cannot report its status, a successful `belay fence` of the running host does instead.
 //!
 //! A change for a host that is already lost is exempt, because the administrator is correcting the device in order to
 //! get exactly that failover.
@@ -73,6 +74,14 @@ impl Fencing {
             for method in users {
                 self.unverified.remove(&(node, method.name.clone()));
             }
+        }
+    }
+
+    /// A method has switched its host off. The driver does that only after it has read "on", or as a test
+    /// (`FenceChecks::is_test`).
+    pub(super) fn verify_method(&mut self, context: &Context, node: NodeId, method: &str) {
+        if context.has(FeatureGate::SlowDevicesAreVerified) {
+            self.unverified.remove(&(node, method.to_owned()));
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! They appear in the history next to the fencing decision, so that an administrator can recognise a false alarm. Most
 //! are informational. A response after "off" discredits the method (`checks.rs`), and "on" from a device verifies its
-//! outlet (`new_outlets.rs`).
+//! outlet (`new_outlets.rs`) and shows that the host was not off already (`Victim::was_on`).
 
 use super::super::context::Context;
 use super::super::journal::node_event;
@@ -59,6 +59,7 @@ impl Fencing {
                 (EventName::WrongFenceDevice, text)
             }
             SignOfLife::PoweredOn { device } => {
+                victim.was_on |= context.has(FeatureGate::SlowDevicesAreVerified);
                 (EventName::LostHostIsOn, format!("{name} is lost, and its fence device {device} says that it is on"))
             }
             SignOfLife::Links { up, down } if up.is_empty() => {

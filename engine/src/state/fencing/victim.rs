@@ -48,6 +48,10 @@ pub struct Victim {
     /// The request to hand its services over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hand_over: Option<super::hand_over::HandOver>,
+    /// The host has had power since it was lost: it was still in the ring, or a fence device has reported "on". If it is
+    /// found off later, an attempt has probably switched it off without being able to report that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_on: bool,
 }
 
 /// One attempt to fence a host.
@@ -96,6 +100,7 @@ impl Victim {
             fencer_was_lost: false,
             held: None,
             hand_over: None,
+            was_on: false,
         }
     }
 
@@ -156,7 +161,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

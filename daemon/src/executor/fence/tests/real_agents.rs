@@ -68,3 +68,34 @@ async fn a_host_with_the_old_option_off_stays_off() {
     assert_eq!(outcome(&agents, work).await, confirmed("m1"));
     assert_eq!(agents.file("power").as_deref(), Some("off"));
 }
+
+/// Work for `fence_ipmilan` with an `ipmitool` that first runs `before`, and then says that the host is off.
+fn with_host_off(agents: &Agents, before: &str) -> FenceWork {
+    let ipmitool = agents.0.path().join("ipmitool");
+    agents.install(&ipmitool, &format!("#!/bin/sh\n{before}\necho Chassis Power is off\n"));
+    let arguments = [("ip", "127.0.0.1"), ("ipmitool_path", ipmitool.to_str().unwrap()), ("action", "reboot")];
+    FenceWork { may_be_off: true, ..with(work(&[&["fence_ipmilan"]]), "fence_ipmilan", &arguments) }
+}
+
+/// Without a `cipher`, `ipmitool` loses several seconds in each call on some BMCs.
+#[tokio::test]
+#[ignore = "needs the package fence-agents"]
+async fn a_slow_bmc_that_says_off_has_not_switched_anything() {
+    let agents = Agents::new();
+    let usual = with_host_off(&agents, "sleep 6");
+    let (mut unverified, mut read_only) = (usual.clone(), usual.clone());
+    unverified.checks.unverified.insert(0);
+    read_only.checks.refused.insert(0, "it may be swapped".into());
+    read_only.checks.readable.insert(0);
+    let all = tokio::join!(outcome(&agents, usual), outcome(&agents, unverified), outcome(&agents, read_only));
+    let found_off = FenceOutcome::FoundOff { method: "m1".into() };
+    assert!(all.0 == found_off && matches!(all.1, FenceOutcome::Failed { .. }) && all.2 == found_off, "{all:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs the package fence-agents"]
+async fn an_agent_says_when_it_had_nothing_to_switch_off() {
+    let agents = Agents::new();
+    let work = FenceWork { may_be_off: false, ..with_host_off(&agents, "") };
+    assert_eq!(outcome(&agents, work).await, FenceOutcome::FoundOff { method: "m1".into() });
+}
