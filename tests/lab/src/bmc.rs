@@ -26,6 +26,10 @@ pub const PASSWORD: &str = "lab-secret";
 /// Where `packaging/install-prerequisites` puts the Redfish emulator.
 const SUSHY: &str = "/usr/local/lib/belay-tests/sushy/bin/sushy-emulator";
 
+/// `ipmitool` repeats a request that takes long, and `ipmi_sim` passes each repetition on as soon as the previous one
+/// is answered. A slow BMC does not delay what arrives within this time of a delayed answer, or the delays would add up.
+const REPEATED_WITHIN: Duration = Duration::from_millis(500);
+
 /// A request that a BMC received.
 #[derive(Clone, Debug)]
 pub struct Call {
@@ -47,14 +51,14 @@ impl Call {
     }
 }
 
-/// How a BMC misbehaves when it is told to power its host off.
+/// How a BMC misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BmcFault {
-    /// It answers after this time, when the host is off.
+    /// It takes this long for each request, also for a query of the power state.
     Slow(Duration),
-    /// It says at once that the host is off. The host is off after this time.
+    /// When it is told to power its host off, it says at once that the host is off. The host is off after this time.
     TooEarly(Duration),
-    /// It accepts the command, and truthfully reports that the host is still on. The test decides when the power goes
+    /// It accepts the command to power off, and truthfully reports that the host is still on. The test decides when the power goes
     /// off.
     Postpones,
 }
@@ -69,7 +73,7 @@ pub struct Bmcs {
 struct Shared {
     lab: LabThreadHandle,
     calls: Mutex<Vec<Call>>,
-    /// For each misbehaving BMC: its behaviour and, once it has been told to power off, the time at which it does.
+    /// For each misbehaving BMC: its behaviour, and the time at which it finishes the last request that it has delayed.
     habits: Mutex<BTreeMap<String, (BmcFault, Option<Instant>)>>,
 }
 
@@ -128,7 +132,7 @@ impl Bmcs {
         })
     }
 
-    /// Changes how a host's BMC switches it off; `None` for at once.
+    /// Changes how a host's BMC misbehaves; `None` for not at all.
     pub fn set_habit(&self, host: &str, habit: Option<BmcFault>) {
         let mut habits = lock(&self.shared.habits);
         habits.remove(host);
@@ -196,22 +200,19 @@ fn answer(mut stream: TcpStream, shared: &Arc<Shared>) -> Result<()> {
 
 impl Shared {
     fn carry_out(self: &Arc<Self>, host: &str, request: &str) -> Result<String> {
-        let told = match lock(&self.habits).get_mut(host) {
-            Some((habit, off)) if request == "set power 0" => {
-                let (BmcFault::Slow(takes) | BmcFault::TooEarly(takes)) = *habit else {
-                    return Ok("postponed".to_owned());
-                };
-                // The client retries a slow request, which must not move the time of the power-off.
-                Some((*habit, *off.get_or_insert(Instant::now() + takes)))
+        let now = Instant::now();
+        let until = |done: Instant| std::thread::sleep(done.saturating_duration_since(Instant::now()));
+        let mut answers_at = now;
+        match (lock(&self.habits).get_mut(host), request) {
+            (Some((BmcFault::Slow(takes), done)), _) => {
+                answers_at = done.filter(|done| now < *done + REPEATED_WITHIN).unwrap_or(now + *takes);
+                *done = Some(answers_at);
             }
-            Some((habit, Some(off))) if request == "get power" => Some((*habit, *off)),
-            _ => None,
-        };
-        let until = |off: Instant| std::thread::sleep(off.saturating_duration_since(Instant::now()));
-        match told {
-            Some((BmcFault::Slow(_), off)) if request == "set power 0" => until(off),
-            Some((BmcFault::TooEarly(_), _)) if request == "get power" => return Ok("power:0".to_owned()),
-            Some((BmcFault::TooEarly(_), off)) => {
+            (Some((BmcFault::Postpones, _)), "set power 0") => return Ok("postponed".to_owned()),
+            (Some((BmcFault::TooEarly(_), Some(_))), "get power") => return Ok("power:0".to_owned()),
+            (Some((BmcFault::TooEarly(takes), off)), "set power 0") => {
+                // A repeated request must not move the time of the power-off.
+                let off = *off.get_or_insert(now + *takes);
                 let (lab, host, request) = (self.lab.clone(), host.to_owned(), request.to_owned());
                 std::thread::spawn(move || {
                     until(off);
@@ -221,6 +222,7 @@ impl Shared {
             }
             _ => {}
         }
+        until(answers_at);
         carry_out(host, request, &self.lab)
     }
 }

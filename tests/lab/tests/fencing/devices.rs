@@ -44,6 +44,21 @@ pub(crate) fn too_early(cluster: &Cluster) -> Result<()> {
     cluster.configure(witness, "s/power_wait=\"9\" //")
 }
 
+/// A technician has switched the host off, so Belay must not take that for its own doing and switch it on again.
+pub(crate) fn slow(cluster: &Cluster) -> Result<()> {
+    let (host, witness) = (cluster.host("h3")?, cluster.host("h1")?);
+    let vms = vms_of(cluster, &[host])?;
+    cluster.lab.set_habit(host, Some(BmcFault::Slow(Duration::from_secs(6))));
+    let cut = Instant::now();
+    let proof = causes(witness, "after it was lost", || host.power_cut())?;
+    cluster.lab.set_habit(host, None);
+    ensure!(proof.contains("h3 is off"), "{proof}");
+    run_elsewhere(cluster, &vms, &[host], cut)?;
+    let switched = cluster.lab.bmc(&host.name).into_iter().find(|call| call.at > cut && call.request != "get power");
+    ensure!(switched.is_none(), "{switched:?}");
+    bring_back(cluster, &[host])
+}
+
 /// The host is down only when both are off.
 pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
     const PORT: u16 = 700;
