@@ -229,7 +229,8 @@ const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, r
 
 const LET_HELP: &str = "write: let starts|stops|migrations [of VM] [on HOST] work|fail|hang|lie, let migrations … work \
                         unnoticed|leave two|leave none|never converge, let … take 20s, let cancellations [of VM] work|fail|hang|come \
-                        too late, let guests [of VM] ignore|obey shutdown, let fencing|switching on [of HOST] [by HOST] work|fail|hang";
+                        too late, let guests [of VM] ignore|obey shutdown, let fencing|queries|switching on [of HOST] \
+                        [by HOST] work|fail|hang";
 
 /// The hosts that a line can name, and the VMs, services and resources.
 #[derive(Clone, Copy, Debug)]
@@ -510,6 +511,7 @@ fn rule(words: &mut Words<'_>, names: Names<'_>) -> Result<ScriptedOutcome, Line
         "migrations" => Operation::Migration,
         "cancellations" => Operation::Cancellation,
         "fencing" => Operation::Fencing,
+        "queries" => Operation::Query,
         "switching" => Operation::SwitchingOn,
         "guests" => Operation::Shutdown,
         "checks" => Operation::Check,
@@ -519,14 +521,14 @@ fn rule(words: &mut Words<'_>, names: Names<'_>) -> Result<ScriptedOutcome, Line
         other => return line_error(format!("'{other}' cannot be ruled"), LET_HELP),
     };
     let mut rule = ScriptedOutcome { operation, vm: None, host: None, by: None, outcome: Outcome::Works };
-    let power = matches!(operation, Operation::Fencing | Operation::SwitchingOn);
+    let power = matches!(operation, Operation::Fencing | Operation::Query | Operation::SwitchingOn);
     if operation == Operation::SwitchingOn && !words.take("on") {
         return line_error("what is switched?", LET_HELP);
     }
     loop {
         if words.take("of") {
             match operation {
-                Operation::Fencing | Operation::SwitchingOn => rule.host = Some(names.host(words)?),
+                _ if power => rule.host = Some(names.host(words)?),
                 _ => rule.vm = Some(names.anything(words)?),
             }
         } else if !power && words.take("on") {

@@ -17,6 +17,8 @@ pub enum Operation {
     Cancellation,
     /// Fencing. The rule's host is the victim.
     Fencing,
+    /// A query of a fence device's status. The rule's host is the victim.
+    Query,
     /// Switching a fenced host on.
     SwitchingOn,
     /// A guest's shutdown.
@@ -102,6 +104,10 @@ impl ScriptedOutcomes {
 
     pub(crate) fn of_fencing(&self, victim: NodeId, by: NodeId) -> Option<Outcome> {
         self.of_power(Operation::Fencing, victim, by)
+    }
+
+    pub(crate) fn of_query(&self, victim: NodeId, by: NodeId) -> Option<Outcome> {
+        self.of_power(Operation::Query, victim, by)
     }
 
     pub(crate) fn of_switching_on(&self, victim: NodeId, by: NodeId) -> Option<Outcome> {

@@ -101,10 +101,14 @@ impl Sim {
             }
             FenceExecutorEvent::PowersOff { run, victim } if fence_executor.runs.contains(&run) => {
                 let victim = self.wired_to(victim);
+                // The standard agents say when they had nothing to switch, and so do those of scenarios. The agents of
+                // random seeds stand for the others, which only report success.
+                let says_so = self.shape.conf_text.is_some() && self.hosts.get(&victim).is_some_and(|h| !h.powered);
                 self.power_off(victim, "is fenced");
                 self.facts.fenced_at.insert(victim, self.now);
                 self.facts.proven_off(victim);
-                self.fence_after(host, 0, FenceExecutorEvent::Ends { run, how: succeeded("") });
+                let how = if says_so { RunEnd::FoundOff } else { succeeded("") };
+                self.fence_after(host, 0, FenceExecutorEvent::Ends { run, how });
             }
             FenceExecutorEvent::CutsOff { run, victim } if fence_executor.runs.contains(&run) => {
                 self.cut_off(victim);
@@ -174,12 +178,7 @@ impl Sim {
             && self.dead_bmcs.contains(&self.wired_to(run.victim))
         {
             // A dead BMC does not refuse the connection, so the agent runs into its timeout.
-            let within = u64::try_from(run.within.as_millis()).unwrap_or(u64::MAX);
-            return self.fence_after(
-                host,
-                within,
-                FenceExecutorEvent::Ends { run: id, how: failed("it had not ended in time") },
-            );
+            return self.times_out(host, &run);
         }
         match run.purpose {
             Purpose::Metadata => {
@@ -201,8 +200,20 @@ impl Sim {
         is_dead.then_some(Outcome::Fails).or_else(|| self.rules.of_fencing(victim, by))
     }
 
+    fn times_out(&mut self, host: NodeId, run: &Run) {
+        let within = u64::try_from(run.within.as_millis()).unwrap_or(u64::MAX);
+        let how = failed("it had not ended in time");
+        self.fence_after(host, within, FenceExecutorEvent::Ends { run: run.id, how });
+    }
+
     fn asks_for_status(&mut self, host: NodeId, run: &Run) {
-        let broken = match self.outcome_of_fencing(run.victim, host) {
+        let query = self.rules.of_query(run.victim, host);
+        let slow = match query {
+            Some(Outcome::Takes(ms)) if Duration::from_millis(ms) < run.within => ms,
+            Some(Outcome::Takes(_) | Outcome::Hangs) => return self.times_out(host, run),
+            _ => 0,
+        };
+        let broken = match query.or_else(|| self.outcome_of_fencing(run.victim, host)) {
             Some(outcome) => matches!(outcome, Outcome::Fails | Outcome::Hangs),
             None => self.rng.chance(self.failure_rates.fence_fails),
         };
@@ -211,7 +222,7 @@ impl Sim {
         } else {
             FenceExecutorEvent::ReadsStatus { run: run.id, victim: run.victim, of_storage: is_about_storage(run) }
         };
-        let takes = self.rng.range(20, 300);
+        let takes = self.rng.range(20, 300) + slow;
         self.fence_after(host, takes, event);
     }
 
@@ -230,9 +241,7 @@ impl Sim {
                 false
             }
             Some(Outcome::Hangs) => {
-                let within = u64::try_from(run.within.as_millis()).unwrap_or(u64::MAX);
-                let how = failed("it had not ended in time");
-                return self.fence_after(host, within, FenceExecutorEvent::Ends { run: id, how });
+                return self.times_out(host, run);
             }
             Some(outcome) => outcome == Outcome::Fails,
         };
@@ -253,6 +262,10 @@ impl Sim {
         if let Some(Outcome::Takes(ms)) = outcome {
             takes = ms;
         }
+        // An agent reads the status before it switches anything.
+        if let Some(Outcome::Takes(ms)) = self.rules.of_query(victim, host) {
+            takes += ms;
+        }
         // If the driver could not read the agent's metadata, it passes no `action=off`, and the agent reboots the host.
         let cycles = !run.arguments.iter().any(|(key, value)| key == "action" && value == "off");
         if cycles && !self.rng.chance(self.failure_rates.stays_off) {
@@ -272,12 +285,7 @@ impl Sim {
                 let late = self.rng.range(1000, 8000);
                 self.after(late, SimEvent::World(WorldEvent::PowerOff(victim, "is fenced by an agent that hung")));
             }
-            let within = u64::try_from(run.within.as_millis()).unwrap_or(u64::MAX);
-            return self.fence_after(
-                host,
-                within,
-                FenceExecutorEvent::Ends { run: id, how: failed("it had not ended in time") },
-            );
+            return self.times_out(host, run);
         }
         if may_be_late && self.rng.chance(self.failure_rates.fence_late) {
             let late = takes + self.rng.range(500, 40_000);
