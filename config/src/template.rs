@@ -2,23 +2,18 @@
 //!
 //! An element of the template replaces the active element with the same identity. Elements that the template lacks are
 //! copied from the active text, because `belay join` and `belay vm add` also write there. With *pruning* they are
-//! dropped instead, except those that the hosts need to stay connected and fenced.
+//! dropped instead, except those that the hosts need to stay connected and fenced. In either case an element keeps the
+//! attributes that are marked as `inherited` in `reader/rows.rs`.
 
 use crate::edit::{escaped, replaced};
 use crate::limits::parse_xml;
 use crate::meaning::LISTS;
+use crate::model::Cluster;
 use crate::reader::xml::{self, Xml};
+use crate::reader::{attributes, read};
 use crate::secret::{is_secret, is_secret_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-
-/// The attributes that a replaced element keeps unless the template sets them. Belay chose them during setup.
-const INHERITED: [(&str, &[&str]); 4] = [
-    ("cluster", &["name", "config_version"]),
-    ("clusternode", &["nodeid", "address"]),
-    ("cman", &["two_node", "expected_votes"]),
-    ("rm", &["migration_uri"]),
-];
 
 /// The children of `<cluster>` that survive pruning. Without them the hosts could lose contact, or their fencing.
 const NEVER_PRUNED: [&str; 7] = ["clusternodes", "fencedevices", "rm", "cman", "totem", "qdevice", "witness"];
@@ -107,15 +102,35 @@ pub fn with_secrets(
 /// With `prune`, only the hosts, their fencing and corosync's settings are carried over from the active one.
 #[must_use]
 pub fn complete(template: &str, in_force: &str, prune: bool) -> Option<Completed> {
+    let active = read("", in_force).cluster;
+    let first = merge(template, in_force, prune, &Inheritance(Vec::from_iter(active.as_deref())))?;
+    // The template may end the condition under which an attribute is inherited, for example by taking the witness's vote
+    // away. That attribute must go now, because otherwise the next run with the same template would remove it.
+    let Some(result) = read("", &first.text).cluster else { return Some(first) };
+    merge(template, in_force, prune, &Inheritance(active.as_deref().into_iter().chain([&*result]).collect()))
+}
+
+/// The configurations that must meet the condition of an attribute for it to be inherited.
+struct Inheritance<'a>(Vec<&'a Cluster>);
+
+impl Inheritance<'_> {
+    /// The attributes that this active element keeps when the template replaces it.
+    fn of(&self, old: Xml<'_>) -> Vec<&'static str> {
+        let rows = attributes(old.tag_name().name()).filter(|row| row.inherited && old.has_attribute(row.name));
+        rows.filter(|row| self.0.iter().copied().all(row.condition)).map(|row| row.name).collect()
+    }
+}
+
+fn merge(template: &str, in_force: &str, prune: bool, inherited: &Inheritance<'_>) -> Option<Completed> {
     let (new, old) = (parse_xml(template).ok()?, parse_xml(in_force).ok()?);
     let (new, old) = (Some(new.root_element()).filter(|root| xml::is(*root, "cluster"))?, old.root_element());
     let version = format!("config_version=\"{}\"", escaped(old.attribute("config_version")?));
     let mut parts = Vec::from_iter(new.attribute_node("config_version").map(|own| (own.range(), version)));
-    inherit(&[new], &[old], 1, &mut parts);
+    inherit(&[new], &[old], 1, inherited, &mut parts);
     let text = replaced(template, parts.iter().rev().cloned());
-    let pruned = pruned(old, parse_xml(&text).ok()?.root_element());
+    let pruned = pruned(old, parse_xml(&text).ok()?.root_element(), inherited);
     if prune {
-        return complete(template, &pruned, false);
+        return merge(template, &pruned, false, inherited);
     }
     let flat = parts.into_iter().rev().map(|(at, part)| (at, part.replace(['\r', '\n'], " ")));
     let staying = &items(new) | &items(parse_xml(&pruned).ok()?.root_element());
@@ -137,30 +152,32 @@ fn items(root: Xml<'_>) -> BTreeSet<String> {
 
 /// The active configuration, reduced to the parts that are never pruned. Fence devices are kept if `completed` uses
 /// them.
-fn pruned(old: Xml<'_>, completed: Xml<'_>) -> String {
+fn pruned(old: Xml<'_>, completed: Xml<'_>, inherited: &Inheritance<'_>) -> String {
     let text = old.document().input_text();
     let uses = completed.descendants().filter(|it| xml::is(*it, "device"));
     let used: BTreeSet<_> = uses.map(|it| it.attribute("name")).collect();
     let devices = xml::children(old, "fencedevices").flat_map(elements);
     let unused = devices.filter(|it| !used.contains(&it.attribute("name")));
-    let sections =
-        elements(old).filter(|it| !NEVER_PRUNED.contains(&it.tag_name().name()) && inherited(*it).is_empty());
-    let gone = sections.chain(unused).chain(xml::children(old, "rm").flat_map(elements)).map(|it| it.range());
-    let fence_daemon = xml::children(old, "fence_daemon").filter(|it| !inherited(*it).is_empty());
-    let settings = xml::children(old, "rm").chain(fence_daemon).flat_map(|element| {
-        element.attributes().filter(move |it| !inherited(element).contains(&it.name())).map(|it| it.range())
+    let prunable = elements(old).filter(|it| !NEVER_PRUNED.contains(&it.tag_name().name()));
+    let (sections, reduced): (Vec<_>, Vec<_>) = prunable.partition(|it| inherited.of(*it).is_empty());
+    let gone =
+        sections.into_iter().chain(unused).chain(xml::children(old, "rm").flat_map(elements)).map(|it| it.range());
+    let settings = xml::children(old, "rm").chain(reduced).flat_map(|element| {
+        let kept = inherited.of(element);
+        element.attributes().filter(move |it| !kept.contains(&it.name())).map(|it| it.range())
     });
     replaced(text, gone.chain(settings).map(|at| (with_blanks_before(text, at), "")))
 }
 
 /// Collects the insertions that copy missing attributes and children from the active element to the template's. Both
 /// are slices, because a file may split an element, for example into two `<rm>`.
-fn inherit<'a>(new: &[Xml<'a>], old: &[Xml<'a>], level: usize, parts: &mut Parts) {
+fn inherit<'a>(new: &[Xml<'a>], old: &[Xml<'a>], level: usize, inherited: &Inheritance<'_>, parts: &mut Parts) {
     let Some(&first) = new.first() else { return };
     let kind = first.tag_name().name();
-    let names = old.first().map_or(&[][..], |old| inherited(*old));
-    for name in names.iter().filter(|name| !new.iter().any(|it| it.has_attribute(**name))) {
-        if let Some(value) = old.iter().find_map(|it| it.attribute(*name)) {
+    let names = old.iter().flat_map(|it| inherited.of(*it)).collect::<BTreeSet<_>>();
+    let rows = attributes(kind).map(|row| row.name).filter(|name| names.contains(name));
+    for name in rows.filter(|name| !new.iter().any(|it| it.has_attribute(*name))) {
+        if let Some(value) = old.iter().find_map(|it| it.attribute(name)) {
             parts.push((after_attributes(first), format!(" {name}=\"{}\"", escaped(value))));
         }
     }
@@ -169,7 +186,7 @@ fn inherit<'a>(new: &[Xml<'a>], old: &[Xml<'a>], level: usize, parts: &mut Parts
     }
     let (wanted, present) = (by_identity(new), by_identity(old));
     for (identity, wanted) in &wanted {
-        inherit(wanted, present.get(identity).map_or(&[], Vec::as_slice), level + 1, parts);
+        inherit(wanted, present.get(identity).map_or(&[], Vec::as_slice), level + 1, inherited, parts);
     }
     // Insert each copy after the same neighbour as before, so that it does not show up as moved in a diff.
     let (mut at_start, mut after, mut neighbour) = (String::new(), BTreeMap::<usize, String>::new(), None);
@@ -198,17 +215,6 @@ fn insert_before_children(parent: Xml<'_>, copies: String) -> (Range<usize>, Str
     let start = parent.range().start;
     let indent = if copies.starts_with('<') { "" } else { &text[with_blanks_before(text, start..start)] };
     (end - 2..end, format!(">{copies}{indent}</{}>", &text[xml::tag(parent)][1..]))
-}
-
-/// The attributes that this active element keeps when the template replaces it.
-fn inherited(old: Xml<'_>) -> &'static [&'static str] {
-    match old.tag_name().name() {
-        // `belay init` and `join` record here what happens when a host loses power together with its BMC. A template
-        // that only sets a delay must not undo that choice.
-        "fence_daemon" if old.attribute("watchdog") == Some("fallback") => &["watchdog", "watchdog_timeout"],
-        "fence_daemon" if old.has_attribute("bmc_only") => &["bmc_only"],
-        kind => INHERITED.iter().find(|(of, _)| *of == kind).map_or(&[], |(_, names)| names),
-    }
 }
 
 fn elements(parent: Xml<'_>) -> impl Iterator<Item = Xml<'_>> {

@@ -3,20 +3,17 @@
 use crate::setup::certificates::authority::Authority;
 use crate::setup::certificates::given::AdminCertificates;
 use crate::setup::certificates::libvirt::Certificates;
-use crate::setup::host::{self, HostFacts, edits};
+use crate::setup::first_configuration::first_configuration;
+use crate::setup::host::{self, HostFacts};
 use crate::setup::options::{HostArgs, ask};
 use crate::setup::services::{MemberFiles, prepare};
 use crate::setup::{begin, firewall, resume};
 use crate::shared::config::corosync::new_key;
 use crate::shared::config::findings::valid;
 use crate::shared::console::{Console, Failure};
-use belay_config::{Cluster, edit};
+use belay_config::Cluster;
 use clap::Args;
 use std::path::Path;
-
-/// The migration URI of a new cluster. TLS works without further setup, because `belay init` and `belay join` create
-/// the certificates.
-const TLS_URI: &str = "qemu+tls://%s/system";
 
 /// An address outside any real network (it is reserved for documentation). The route to it gives the default for this
 /// host's own address.
@@ -90,46 +87,8 @@ pub(super) fn run(socket: &Path, options: &Init, console: &mut Console) -> Resul
     Ok(!silent)
 }
 
-/// The share of each host's memory that a new cluster keeps for the host itself and for QEMU's overhead.
-const RESERVE_PERCENT: u32 = 5;
-
 /// The first part of the host's domain, or `cluster`.
 fn default_name() -> String {
     let name = host::name().unwrap_or_default();
     name.split('.').nth(1).filter(|domain| !domain.is_empty()).unwrap_or("cluster").to_owned()
-}
-
-fn first_configuration(name: &str, host: &HostFacts) -> Result<String, Failure> {
-    let name = edit::escaped(name);
-    let empty = format!(
-        "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
-         <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
-         <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\">\n  </rm>\n</cluster>\n"
-    );
-    edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_configuration_of_a_new_cluster_has_no_finding_and_grows() {
-        let host = |number: u8| HostFacts {
-            name: format!("node{number}"),
-            address: format!("192.0.2.1{number}"),
-            second_address: Some(format!("198.51.100.1{number}")),
-            bmc: Some(vec![("ipaddr".into(), format!("192.0.2.11{number}")), ("passwd".into(), "a\"b".into())]),
-            device: None,
-        };
-        let mut text = first_configuration("R&D", &host(1)).expect("a configuration");
-        for number in 1..=3 {
-            let reading = belay_config::read("cluster.conf", &text);
-            assert_eq!(reading.render(false), "", "{text}");
-            let cluster = reading.cluster.expect("a cluster");
-            assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
-            assert_eq!(cluster.reserve_percent, Some(5));
-            text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
-        }
-    }
 }

@@ -18,6 +18,7 @@ pub(crate) mod code;
 mod fence_agent;
 pub(crate) mod files;
 pub(crate) mod firewall;
+pub(crate) mod first_configuration;
 pub(crate) mod host;
 pub(crate) mod join_request;
 mod libvirt;

@@ -98,7 +98,7 @@ fn wait_until_armed(socket: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use belay_config::{edit, template};
+    use belay_config::edit;
 
     fn text(hosts: u8, links: u8) -> String {
         let node = |id| {
@@ -141,15 +141,10 @@ mod tests {
     }
 
     #[test]
-    fn a_choice_about_the_watchdog_survives_further_hosts_and_templates() {
+    fn a_choice_about_the_watchdog_survives_further_hosts() {
         for decide in [use_watchdog, accept_bmc_only] {
             let decided = edit::apply(&text(3, 2), &decide(&read(&text(3, 2)))).unwrap();
             assert_eq!(choice(&read(&decided), &HostArgs::default(), true), None);
-            let mut expected = read(&decided).fence_daemon;
-            expected.post_fail_delay = belay_proto::Span::ZERO;
-            for (own, prune) in [("<cluster/>", true), ("<cluster><fence_daemon clean_start='0'/></cluster>", false)] {
-                assert_eq!(read(&template::complete(own, &decided, prune).unwrap().text).fence_daemon, expected);
-            }
         }
     }
 }

@@ -112,6 +112,20 @@ fn a_template_changes_the_cluster_once_and_drops_no_vm_unasked() {
 }
 
 #[test]
+fn a_change_names_the_hosts_that_it_leaves_unprotected() {
+    let hosts = hosts();
+    let template = "<cluster><clusternodes><clusternode name='node2'><fence/></clusternode></clusternodes></cluster>";
+    let apply = format!("config apply {}", file(&hosts, "template", template));
+    for how in ["--dry-run", "--yes"] {
+        let result = change(&hosts, &format!("{apply} {how}"));
+        assert!(result["text"].as_str().unwrap().contains("node2 will be UNPROTECTED: it has no fence"), "{result}");
+        let named = Vec::from_iter(result["unprotected"].as_array().unwrap().iter().map(|it| &it["host"]));
+        assert_eq!(named, ["node2"], "{result}");
+    }
+    assert_eq!(change(&hosts, "vm set web1 priority=1 --yes")["unprotected"], json!([]), "it is not the cause");
+}
+
+#[test]
 fn a_definition_counts_as_a_change_only_if_it_is_another_one() {
     let hosts = hosts();
     let xml = |memory| file(&hosts, "web2.xml", &crate::vm::xml(memory));

@@ -1,5 +1,6 @@
 //! What a row in [`super::rows`] says about an attribute.
 
+use crate::model::Cluster;
 use std::ops::Range;
 
 /// An attribute of `cluster.conf` that Belay uses.
@@ -13,6 +14,10 @@ pub struct Attribute {
     pub required: bool,
     /// Whether RHCS did not have it.
     pub new: bool,
+    /// Whether an element of a template takes it over from the active element, unless the template sets it.
+    pub(crate) inherited: bool,
+    /// Limits `inherited` to the configurations in which a command has chosen the value.
+    pub(crate) condition: fn(&Cluster) -> bool,
     pub(super) kind: Kind,
     /// The default of its field in the model; null without one.
     #[cfg(test)]

@@ -28,11 +28,11 @@ pub(super) trait Model {
 /// Makes the rows of a [`Model`] and its `Default`, or a constant with rows that name no field. [`super::rows`] shows
 /// the form.
 macro_rules! rows {
-    (const $table:ident { $($(#[doc = $help:literal])+ $name:literal $($flag:ident)*: $kind:expr;)+ }) => {
-        pub(super) const $table: &[Attribute] = &[$(rows!(@row $name, $kind, [$($help)+], [$($flag)*], ())),+];
+    (const $table:ident { $($(#[doc = $help:literal])+ $name:literal $($flag:ident $(($when:expr))?)*: $kind:expr;)+ }) => {
+        pub(super) const $table: &[Attribute] = &[$(rows!(@row $name, $kind, [$($help)+], [$($flag $(($when))?)*], ())),+];
     };
     ($model:ident {
-        $($(#[doc = $help:literal])+ $name:literal $($flag:ident)*: $kind:expr $(=> $field:ident $(= $default:expr)?)?;)+
+        $($(#[doc = $help:literal])+ $name:literal $($flag:ident $(($when:expr))?)*: $kind:expr $(=> $field:ident $(= $default:expr)?)?;)+
     } $(other fields { $($other:ident $(= $start:expr)?),+ })?) => {
         impl Default for $model {
             fn default() -> Self {
@@ -42,7 +42,7 @@ macro_rules! rows {
 
         impl Model for $model {
             const ROWS: &[Attribute] =
-                &[$(rows!(@row $name, $kind, [$($help)+], [$($flag)*], ($(Self::default().$field)?))),+];
+                &[$(rows!(@row $name, $kind, [$($help)+], [$($flag $(($when))?)*], ($(Self::default().$field)?))),+];
 
             #[allow(unused_variables, reason = "no row may name a field")]
             fn read(&mut self, name: &str, values: &mut impl Settings) {
@@ -52,18 +52,20 @@ macro_rules! rows {
             }
         }
     };
-    (@row $name:literal, $kind:expr, [$($help:literal)+], [$($flag:ident)*], $default:expr) => {{
+    (@row $name:literal, $kind:expr, [$($help:literal)+], [$($flag:ident $(($when:expr))?)*], $default:expr) => {{
         #[allow(unused_mut, reason = "most rows have no flag")]
         let mut row = Attribute {
             name: $name,
             help: concat!($($help),+),
             required: false,
             new: false,
+            inherited: false,
+            condition: |_| true,
             kind: $kind,
             #[cfg(test)]
             default: || serde_json::json!($default),
         };
-        $(row.$flag = true;)*
+        $(row.$flag = true; $(row.condition = $when;)?)*
         row
     }};
     (@default) => { Default::default() };

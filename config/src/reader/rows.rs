@@ -9,6 +9,8 @@
 //! manual page and `docs/settings.md` from them. A plain attribute needs only its row and its field in the model.
 //!
 //! * `new` says that RHCS did not have the attribute. `required` tells the schema that the reader refuses a file without it.
+//! * `inherited` marks what a command such as `belay init` writes, so that a template which omits it does not remove it. If a
+//!   template could remove the attribute in an earlier release, add a condition that no configuration of that release meets.
 //! * Without `= default`, the field has the default of its type.
 //! * Without `=> field`, the module that reads the element needs code for the attribute.
 //! * The reader goes through the rows in their order. Of two names that are equally near to a mistyped one, it suggests the first.
@@ -18,7 +20,8 @@ use super::attribute::OldMeaning::{Integer, OffIfNo, Same};
 use super::attribute::{Attribute, Kind};
 use super::fields::{Model, Settings, rows};
 use crate::model::{
-    Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm, WitnessSettings,
+    Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm, WatchdogUse,
+    WitnessSettings,
 };
 use belay_proto::Span;
 
@@ -39,9 +42,9 @@ pub(super) const ON_SHUTDOWN: Kind = Words(
 
 rows! { const CLUSTER {
     /// The cluster's name.
-    "name" required: Name;
+    "name" required inherited: Name;
     /// The version number of this file. It must increase with every change, which Belay's commands do for you.
-    "config_version" required: Number(0, u64::MAX);
+    "config_version" required inherited: Number(0, u64::MAX);
 }}
 
 /// The quorum settings of `cman`.
@@ -54,12 +57,12 @@ pub(super) struct Quorum {
 rows! { Quorum {
     /// Lets each host of a two-node cluster keep quorum alone. Watchdogs are then not used, so both hosts need a fence device.
     /// See [Two-node clusters](two-hosts.md).
-    "two_node": Switch(Integer) => two_node;
+    "two_node" inherited: Switch(Integer) => two_node;
     /// The total number of votes, of which quorum needs more than half. The default is the sum of the hosts' votes,
     /// and a lower value has no effect. Normally leave it out, or write 1 with `two_node`. Belay warns about and
     /// ignores a value so high that all hosts together could not reach quorum, such as one that still includes the
     /// votes of a quorum disk.
-    "expected_votes": Number(1, u32::MAX as u64) => expected_votes;
+    "expected_votes" inherited: Number(1, u32::MAX as u64) => expected_votes;
 }}
 
 rows! { Totem {
@@ -85,12 +88,12 @@ rows! { WitnessSettings {
     /// the disks of VMs on shared file systems. `never` turns all heartbeats off, and with them their veto.
     "use" new: Words(&["auto", "never"], "write auto or never") => usage;
     /// The block device or shared directory that `belay witness init` has prepared. It must have this path on all hosts.
-    "path" new: Text;
+    "path" new inherited: Text;
     /// The ID that `belay witness init` has written to that witness. Hosts write to no device that has another ID.
-    "id" new: Text;
+    "id" new inherited: Text;
     /// Makes that witness a [tie-breaker](tie-breaker.md), which lets one half of the cluster go on. It has no effect with
     /// `two_node`, or while the sum of the votes is odd.
-    "vote" new: Switch(Integer) => vote;
+    "vote" new inherited: Switch(Integer) => vote;
 } other fields { configured }}
 
 // The limits are those of corosync for `nodeid`, and of cman for `votes`.
@@ -99,9 +102,9 @@ rows! { Node {
     /// recognise its own host, unless it is started with `--node`.
     "name" required: Host;
     /// The host's ID in corosync. Hosts without one get the free numbers, starting at 1, in the order of the file.
-    "nodeid": Number(1, 65_535);
+    "nodeid" inherited: Number(1, 65_535);
     /// The IP address or name at which corosync on the other hosts reaches this host. The default is `name`.
-    "address" new: Host;
+    "address" new inherited: Host;
     /// The host's IP address or name in a dedicated [migration network](migrations.md#migration-network-and-bandwidth). The
     /// memory of VMs that migrate to this host is sent there, except for VMs with `tunnelled`, or with a `migration_mapping`
     /// for this host.
@@ -138,6 +141,16 @@ rows! { const FENCE_DEVICE {
     "agent": Program;
 }}
 
+/// `belay init`, `join` and `fence-device fallback` choose this.
+fn has_fallback(cluster: &Cluster) -> bool {
+    cluster.fence_daemon.watchdog == WatchdogUse::Fallback
+}
+
+/// `belay witness init --vote --watchdog` chooses this.
+fn resets_after_tie(cluster: &Cluster) -> bool {
+    cluster.fence_daemon.watchdog == WatchdogUse::Always && cluster.witness.vote
+}
+
 rows! { FenceDaemon {
     /// How long Belay waits before it fences an absent host while other hosts are joining. This keeps a booting cluster from
     /// fencing its slowest host.
@@ -158,18 +171,18 @@ rows! { FenceDaemon {
     /// `auto`: the hosts without a fence method. `always`: all hosts. `fallback`: all hosts once the cluster has three or more,
     /// and the same as `auto` with fewer. `never`: none. With `two_node`, no host uses its watchdog, whatever this setting
     /// says.
-    "watchdog" new: Words(
+    "watchdog" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Words(
         &["auto", "always", "fallback", "never"],
         "write auto for hosts without a fence method, always to let every lost host reset itself, fallback for the same \
          from three hosts on, or never",
     ) => watchdog;
     /// How long the watchdog may go unfed before it resets its host. A value below 5 s or above 60 s is replaced by that limit.
     /// Belay [raises the timeout](watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.
-    "watchdog_timeout" new: Duration => watchdog_timeout = Span::seconds(5);
+    "watchdog_timeout" new inherited(has_fallback): Duration => watchdog_timeout = Span::seconds(5);
     /// Whether Belay warns about hosts whose only fence device is their BMC. A BMC [loses power with its
     /// host](fencing.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
     /// host is not reported as unprotected for that reason.
-    "bmc_only" new: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
+    "bmc_only" new inherited: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
     /// Whether Belay trusts [fence agents that can report success while the host is still
     /// running](fence-devices.md#agents-that-prove-nothing). `warn`: it accepts their success as proof and raises an alarm,
     /// unless the host has an armed watchdog, for which it then waits instead. `accept`: it always accepts their success.
@@ -222,11 +235,11 @@ rows! { Cluster {
     /// `autostart="0"`.
     "disabled": Switch(Same);
     /// The default `migration_uri` for all VMs. `belay init` sets it to `qemu+tls://%s/system`.
-    "migration_uri" new: Text;
+    "migration_uri" new inherited: Text;
     /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
     /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](placement.md#huge-pages) a strict limit.
     // It is not in `placement`, because scripts append that element to the file of `belay init`, and a second one is ignored.
-    "reserve_percent" new: Number(0, 90) => reserve_percent;
+    "reserve_percent" new inherited: Number(0, 90) => reserve_percent;
 } other fields {
     name, version, nodes, two_node, expected_votes, totem, qdevice, witness, fence_daemon, fence_devices,
     failover_domains, migration_uri, placement, services, notifications, resources_have_passwords

@@ -74,6 +74,29 @@ fn pruning_leaves_the_hosts_with_their_fencing_and_their_way_to_migrate() {
 }
 
 #[test]
+fn settings_that_no_command_has_chosen_can_be_removed_in_one_run() {
+    let witness = format!("<witness path='/vms' id='{}' vote='1'/>", "1".repeat(32));
+    for (active, template, stays) in [
+        ("<fence_daemon watchdog='always' watchdog_timeout='20'/>".to_owned(), "", ""),
+        ("<fence_daemon watchdog='never' post_fail_delay='9'/>".to_owned(), "", ""),
+        (format!("<fence_daemon watchdog='always' watchdog_timeout='20'/>{witness}"), "", "watchdog"),
+        (format!("<fence_daemon watchdog='always'/>{witness}"), "<witness vote='0'/>", ""),
+        (
+            "<fence_daemon watchdog='fallback' watchdog_timeout='30'/>".to_owned(),
+            "<fence_daemon watchdog='auto'/>",
+            "watchdog",
+        ),
+    ] {
+        let active = IN_FORCE.replace("<cman two_node=\"1\" expected_votes=\"1\"/>", &active);
+        let template = format!("<cluster>{template}</cluster>");
+        let text = complete(&template, &active, true).unwrap().text;
+        let found = ["watchdog", "watchdog_timeout", "post_fail_delay"].into_iter();
+        assert_eq!(found.filter(|name| text.contains(&format!("{name}="))).collect::<String>(), stays, "{text}");
+        assert!(means_the_same(&text, &complete(&template, &text, true).unwrap().text), "{text}");
+    }
+}
+
+#[test]
 fn layout_and_notation_are_no_difference_but_values_and_the_order_of_steps_are() {
     for (old, new, is_same) in [
         ("\"7\"", "'8'", true),

@@ -128,6 +128,19 @@ impl State {
         Ok(state)
     }
 
+    /// Puts the active configuration with its secrets into a copy that was made without them. Does nothing if `text` is
+    /// another configuration.
+    ///
+    /// Without this, a simulated change of the configuration would appear to change the address of each fence device.
+    pub fn restore_secrets(&mut self, text: &str) {
+        if belay_config::without_secrets(text).is_ok_and(|cleared| cleared == self.context.config_text)
+            && let Ok(config) = super::resource_groups::read_in_force(&self.context, text)
+        {
+            self.context.configure(text, config);
+            self.services.rebuild_index(&self.context);
+        }
+    }
+
     /// Copies a snapshot without its secrets, for `belay simulate`.
     ///
     /// # Errors

@@ -10,11 +10,13 @@
 //!                                                               └───────────────────────────────────┘
 //! ```
 
+mod protection;
 mod survival;
 #[cfg(test)]
 mod tests;
 mod world;
 
+pub use protection::{Protection, UnprotectedHost};
 pub use survival::{Loss, Survival, possible_losses};
 
 use crate::life::Phase;
@@ -98,6 +100,8 @@ pub struct Played {
 #[derive(Clone, Debug)]
 pub struct WhatIf {
     state: State,
+    /// The last entry that is not simulated.
+    began: Index,
     world: World,
     online: BTreeSet<NodeId>,
     inventories: BTreeMap<NodeId, u64>,
@@ -158,7 +162,7 @@ impl WhatIf {
         state.drop_planned_work();
         let world = World::of(&state);
         let (inventories, events) = (BTreeMap::new(), Vec::new());
-        Self { state, world, online, inventories, cannot_claim, quorate: true, serial: 1, events }
+        Self { began: state.index(), state, world, online, inventories, cannot_claim, quorate: true, serial: 1, events }
     }
 
     /// The present state of the copy.

@@ -55,6 +55,38 @@ fn hosts_have_one_outlet_only_if_their_true_addresses_say_so() {
 }
 
 #[test]
+fn a_change_leaves_only_those_hosts_unprotected_whose_fencing_it_weakens() {
+    let text = conf("", "<vm name='a'/><vm name='b'/><vm name='c'/>")
+        .replace("1' agent", "1' ip='one' agent")
+        .replace("2' agent", "2' ip='two' agent");
+    let text = text.replace("<rm>", "<fence_daemon bmc_only='accept'/><rm>");
+    // All devices are tested by fencing each host once, and node3 stays away.
+    let mut real = cold(&text);
+    for event in
+        [1, 2, 3].into_iter().flat_map(|id| [SimulatedEvent::Fail(one(id)), SimulatedEvent::Join(NodeId(id))]).take(5)
+    {
+        real.play(&event).unwrap();
+    }
+    let unprotected = |old: &str, new: &str| {
+        let mut copy = State::restore(&State::without_secrets(&real.state().snapshot()).unwrap()).unwrap();
+        copy.restore_secrets(&text);
+        let mut what_if = WhatIf::of(copy).unwrap();
+        let before = what_if.protection();
+        what_if.play(&SimulatedEvent::Configure(text.replace("version='1'", "version='2'").replace(old, new))).unwrap();
+        what_if.unprotected_since(&before).iter().map(|it| format!("{}: {}\n", it.host, it.reason)).collect::<String>()
+    };
+    assert_eq!(unprotected("<rm>", "<rm><vm name='d'/>"), "");
+    assert_eq!(unprotected("accept", "warn").matches("its BMC alone").count(), 3);
+    for (old, new, expected) in [
+        ("'two'", "'other'", "node2: it was never fenced"),
+        ("<method name='bmc'><device name='bmc3'/></method>", "", "node3: it depends on a watchdog"),
+    ] {
+        let found = unprotected(old, new);
+        assert!(found.starts_with(expected) && found.lines().count() == 1, "{found}");
+    }
+}
+
+#[test]
 fn a_host_that_fails_is_fenced_and_its_vm_moves() {
     let mut what_if = cold(&conf("", "<vm name='a'/>"));
     let before = owner(&what_if, "a").unwrap();

@@ -13,6 +13,7 @@ use crate::shared::daemon::call;
 use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use crate::shared::service_check;
+use crate::shared::simulation::Effects;
 use belay_config::definition::VmDefinition;
 use belay_config::edit::Edit;
 use belay_config::model::Definition;
@@ -217,7 +218,7 @@ pub(super) fn define(
         return console.print(&format!("{vm} has a definition already\n")).map(|()| 0);
     }
     if present.text.as_ref() != Some(&text) {
-        change::changes_to(present.version.saturating_add(1), &[], console);
+        change::changes_to(present.version.saturating_add(1), &Effects::default(), console);
     } else if approval.dry_run {
         return change::does_not_differ(&file.display().to_string(), present.version, console).map(Outcome::status);
     } else {

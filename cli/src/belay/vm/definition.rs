@@ -12,6 +12,7 @@ use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{call, connect_and_warn, named_member};
 use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
+use crate::shared::simulation::Effects;
 use crate::shared::submit::new_id;
 use belay_config::definition::{VmDefinition, replaced_image};
 use belay_config::edit::Subject;
@@ -175,7 +176,7 @@ impl Vm<'_> {
     }
 
     pub(super) fn define(&self, text: DefinitionText, replaces: u64, console: &mut Console) -> Result<u8, Failure> {
-        change::changes_to(replaces.saturating_add(1), &[], console);
+        change::changes_to(replaces.saturating_add(1), &Effects::default(), console);
         run_for_cluster(self.socket, ClusterRequest::Define { vm: self.vm.clone(), text, replaces }.into(), console)
     }
 

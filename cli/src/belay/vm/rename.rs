@@ -9,6 +9,7 @@ use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect_and_warn;
 use crate::shared::service_check;
+use crate::shared::simulation::Effects;
 use belay_config::definition::{VmDefinition, with_name};
 use belay_config::edit::Edit;
 use belay_config::model::Definition;
@@ -24,7 +25,7 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
         Failure::of(format!("its definition has no <uuid>. Add it with: belay vm edit {}", word(old.vm.name())))
     })?;
     print_difference(Named("active", &in_force.text), Named("renamed", &change.text), console)?;
-    change::changes_to(in_force.version.saturating_add(1), &[], console);
+    change::changes_to(in_force.version.saturating_add(1), &Effects::default(), console);
     if approval.dry_run {
         return Ok(0);
     }

@@ -1,10 +1,10 @@
 //! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
 
-use super::settings::edits;
 use super::{status, vote};
 use crate::shared::client::describe;
 use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
 use crate::shared::config::versions::protocol_in_force;
+use crate::shared::config::witness::edits;
 use crate::shared::console::{Console, Failure, declines, plain};
 use crate::shared::daemon::connect;
 use crate::shared::witness::create::{self, Content, Device};

@@ -2,16 +2,15 @@
 
 mod init;
 mod service;
-mod settings;
 mod status;
 mod take_over;
 mod vote;
 
 use crate::shared::config::change::{ActiveConfig, Approval};
 use crate::shared::config::edits::make;
+use crate::shared::config::witness::{edits, take_vote};
 use crate::shared::console::{Console, Failure};
 use clap::Subcommand;
-use settings::{edits, take_vote};
 use std::path::{Path, PathBuf};
 
 /// Heartbeats on the shared storage, which expose false fencing and can break ties

@@ -1,8 +1,8 @@
 //! `belay witness init --vote`: checks that a witness can break ties in this cluster, and gives it the vote.
 
-use super::settings::give_vote;
 use crate::shared::config::change::{ActiveConfig, apply_change_quietly};
 use crate::shared::config::corosync::hand_written;
+use crate::shared::config::witness::give_vote;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::witness::storage;
 use belay_config::Cluster;

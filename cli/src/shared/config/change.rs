@@ -17,7 +17,6 @@ use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect_and_warn;
 use crate::shared::request::submit_expecting_success;
-use crate::shared::simulation::moves::Move;
 use crate::shared::simulation::{self, Effects};
 use belay_config::edit::{self, Edit};
 use belay_config::{Cluster, Severity};
@@ -134,13 +133,14 @@ impl Outcome {
 }
 
 /// Sets the `--json` result to say that this version becomes active, or would without `--dry-run`.
-pub(crate) fn changes_to(version: u64, moves: &[Move], console: &mut Console) {
-    console.set_json_fields(json!({ "changed": true, "version": version, "moves": moves }));
+pub(crate) fn changes_to(version: u64, effects: &Effects, console: &mut Console) {
+    let Effects { moves, unprotected, .. } = effects;
+    console.set_json_fields(json!({ "changed": true, "version": version, "moves": moves, "unprotected": unprotected }));
 }
 
 /// Sets the `--json` result to say that nothing has changed, and that this version stays active.
 pub(crate) fn nothing_changes(version: u64, console: &mut Console) {
-    console.set_json_fields(json!({ "changed": false, "version": version, "moves": [] }));
+    console.set_json_fields(json!({ "changed": false, "version": version, "moves": [], "unprotected": [] }));
 }
 
 pub(crate) fn does_not_differ(name: &str, version: u64, console: &mut Console) -> Result<Outcome, Failure> {
@@ -272,7 +272,7 @@ pub(crate) fn apply_validated(
         {
             return Err(Failure::new(Code::Invalid.exit_status(), format!("belay: in a copy of the cluster, {why}")));
         }
-        changes_to(version, &effects.moves, console);
+        changes_to(version, &effects, console);
         return Ok(Outcome::Shown);
     }
     nothing_changes(present, console);
@@ -282,7 +282,7 @@ pub(crate) fn apply_validated(
     // `submit_expecting_success` opens a new connection. The daemon closes idle ones, and the administrator may have
     // read the preview for a long time.
     submit_expecting_success(socket, request, &format!("version {version} is not in force"), None, console)?;
-    changes_to(version, &effects.moves, console);
+    changes_to(version, &effects, console);
     let status = status_at(socket).unwrap_or(status);
     console.print(&format!("version {version} is active{}\n", hosts_with_version(&status)))?;
     Ok(Outcome::Applied)
@@ -297,7 +297,7 @@ fn preview_effects(
     console: &mut Console,
 ) -> Result<Effects, Failure> {
     let running = definitions.iter().filter_map(|(vm, definition)| Some((vm, definition.runs_on?)));
-    let effects = simulation::configure(socket, new, running, restarts::actions(old, new))?;
+    let effects = simulation::configure(socket, (old, new), running, restarts::actions(old, new))?;
     if origin != Origin::NewVms || effects.refusal.is_some() {
         console.print_plain(&effects.events)?;
     }

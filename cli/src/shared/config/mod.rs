@@ -23,3 +23,4 @@ pub(crate) mod restarts;
 pub(crate) mod secret_files;
 pub(crate) mod settings;
 pub(crate) mod versions;
+pub(crate) mod witness;

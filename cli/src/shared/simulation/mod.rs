@@ -11,7 +11,7 @@ use super::client::{Client, describe};
 use super::console::Failure;
 use super::daemon::refused;
 use belay_engine::state::State;
-use belay_engine::what_if::{Played, SimulatedEvent, WhatIf, WhatIfError};
+use belay_engine::what_if::{Played, SimulatedEvent, UnprotectedHost, WhatIf, WhatIfError};
 use belay_proto::control::SnapshotParameters;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
@@ -52,21 +52,26 @@ pub(crate) struct Effects {
     pub(crate) events: String,
     pub(crate) summary: String,
     pub(crate) moves: Vec<Move>,
+    /// The hosts that it leaves unprotected.
+    pub(crate) unprotected: Vec<UnprotectedHost>,
     /// The text of the event with which the cluster would refuse the configuration, if it would.
     pub(crate) refusal: Option<String>,
 }
 
-/// Simulates applying a new configuration to the running cluster.
+/// Simulates replacing the active configuration `old` of the running cluster by `text`.
 ///
 /// `running` has newly added VMs that already run on a host, so that the cluster adopts them there. `in_place` has the
 /// resource groups whose resources change without a move.
 pub(crate) fn configure<'a>(
     socket: &Path,
-    text: &str,
+    (old, text): (&str, &str),
     running: impl Iterator<Item = (&'a ServiceName, NodeId)>,
     mut in_place: BTreeMap<ServiceName, Action>,
 ) -> Result<Effects, Failure> {
-    let mut what_if = live(socket, &mut String::new())?;
+    let mut state = copy(socket)?;
+    state.restore_secrets(old);
+    let mut what_if = WhatIf::of(state).map_err(Failure::of)?;
+    let protection = what_if.protection();
     let (mut before, unplaced_before) = (what_if.places(), what_if.without_a_place());
     let mut running: BTreeMap<_, _> = running.map(|(vm, node)| (vm.clone(), node)).collect();
     // The new text, from a template for example, may also add VMs that have been running unmanaged. They are adopted in
@@ -84,12 +89,18 @@ pub(crate) fn configure<'a>(
     in_place.extend(report::restarts(&played));
     let moves = moves::moves(&before, &what_if, &in_place);
     let refusal = played.steps.iter().find(|step| step.event.name == Some(EventName::ConfigIgnored));
+    let unprotected = what_if.unprotected_since(&protection);
+    let mut summary = shortened(&report::summary(&before, &moves, &what_if, &without_place));
+    for UnprotectedHost { host, reason } in &unprotected {
+        let _ = writeln!(summary, "warning: {host} will be UNPROTECTED: {reason}");
+    }
     let title = "Effects, simulated on a copy of the running cluster";
     Ok(Effects {
         events: shortened(&report::step(title, &played, &what_if, false)),
-        summary: shortened(&report::summary(&before, &moves, &what_if, &without_place)),
+        summary,
         refusal: refusal.map(|step| step.event.text.clone()),
         moves,
+        unprotected,
     })
 }
 

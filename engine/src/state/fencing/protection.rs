@@ -87,6 +87,13 @@ impl State {
         }
     }
 
+    /// For a what-if simulation: discards the members' checks of the fence devices, as each new configuration does.
+    pub(crate) fn forget_device_checks(&mut self) {
+        for node in Vec::from_iter(self.membership.iter().map(|(id, _)| id)) {
+            self.membership.note_devices(node, None);
+        }
+    }
+
     /// Whether the proof came from a fallback (the watchdog or Ceph's blocklist). The first method has then failed, and
     /// must not be counted as tested.
     pub(super) fn is_by_fallback(&self, node: NodeId, outcome: &FenceOutcome) -> bool {
