@@ -197,6 +197,9 @@ pub enum CallKind {
         name: String,
         /// The definition, verbatim.
         xml: DefinitionText,
+        /// The block device of the witness, on which no disk may be.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        witness: Option<String>,
     },
     /// Find what is wrong with libvirt on this host, and between it and libvirt on the others. The daemon adds its own
     /// checks of the host to the answer.
@@ -206,6 +209,9 @@ pub enum CallKind {
         /// Whether this host relies on its watchdog. The daemon checks the watchdog itself, but older agents refuse a
         /// call without this field.
         watchdog: bool,
+        /// The block device of the witness, on which no domain may have a disk.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        witness: Option<String>,
     },
 }
 
@@ -244,7 +250,7 @@ pub struct Objections {
     /// The disks that the domain would use. The agent sends them to the daemon, which turns them into `conflict`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<DiskClaims>,
-    /// Which of its disks another VM is using, and what to do about it.
+    /// Which of its disks another VM or the witness is using, and what to do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflict: Option<String>,
 }

@@ -31,6 +31,9 @@ pub struct LocalState {
     /// any disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<DiskClaims>,
+    /// The block device of the witness. The VM may not start with a disk on it, unless that is among its `disks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<String>,
     /// The files of other VMs in the same directories as its disks. They must not be mistaken for newer images of this
     /// VM, even if a guest has written such an image header into its own disk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -8,6 +8,7 @@
 pub mod activity;
 pub mod address;
 pub mod bridge;
+pub mod device;
 pub mod emulator;
 pub mod file;
 pub mod migration_keys;

@@ -12,8 +12,8 @@
 //! hosts that race to create it agree on one id, and libvirt's storage pools do not list it as a volume.
 
 use crate::paths::StorageProber;
+use belay_system::device;
 use belay_system::file::as_root_or_owner;
-use nix::sys::stat::{major, minor};
 use nix::sys::statfs::{FsType, statfs};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -116,14 +116,8 @@ pub(crate) fn path_id(path: &Path) -> String {
 
 /// The id of a block device, from the identity that it reports and from its name in the definition.
 fn device_id(identity: Option<String>, name: &str) -> Option<String> {
-    // By default, each tgt server numbers its LUNs in the same way. Some adapters report a placeholder for all their
-    // disks.
-    const NOT_UNIQUE: [&str; 5] =
-        ["t10.IET", "naa.60000000000000000e", "naa.5000000000000", "naa.0000000000000000", "eui.0000000000000000"];
     match identity {
-        Some(identity) if NOT_UNIQUE.iter().any(|prefix| identity.starts_with(prefix)) => {
-            Some(format!("{identity} as {name}"))
-        }
+        Some(identity) if !device::is_unique(&identity) => Some(format!("{identity} as {name}")),
         // DRBD and `/dev/rbd/` names mean the same device on all hosts. Other names, such as `/dev/rbd0` or
         // `/dev/zvol/vms/db1`, can be a different device on each host.
         None if name.starts_with("/dev/drbd") || name.starts_with("/dev/rbd/") => Some(name.to_owned()),
@@ -135,8 +129,7 @@ fn storage_of(disk: &Path, create: bool) -> io::Result<Option<String>> {
     let disk = disk.canonicalize()?;
     let metadata = disk.metadata()?;
     if metadata.file_type().is_block_device() {
-        let number = format!("{}:{}", major(metadata.rdev()), minor(metadata.rdev()));
-        return Ok(device(&Path::new("/sys/dev/block").join(number)));
+        return Ok(device::identity(&device::in_sysfs(metadata.rdev())));
     }
     match disk.parent() {
         Some(folder) if metadata.is_file() || metadata.is_dir() => marker(folder, create),
@@ -167,29 +160,6 @@ fn marker(folder: &Path, create: bool) -> io::Result<Option<String>> {
     let kind = statfs(folder)?.filesystem_type();
     let same_inodes = SAME_INODES.contains(&kind) || LOCAL.contains(&kind);
     Ok(Some(if same_inodes { format!("{id} inode {}", path.symlink_metadata()?.ino()) } else { id }))
-}
-
-/// The identity of a block device, from its directory in sysfs.
-fn device(folder: &Path) -> Option<String> {
-    let folder = folder.canonicalize().ok()?;
-    let read = |name: &str| {
-        let text = fs::read_to_string(folder.join(name)).ok()?;
-        Some(text.trim().to_owned()).filter(|text| !text.is_empty())
-    };
-    if let Some(number) = read("partition") {
-        return Some(format!("{} part{number}", device(folder.parent()?)?));
-    }
-    match read("dm/uuid") {
-        // Use the identity of an underlying path, because another host may reach the same LUN through a single path,
-        // without a multipath device.
-        Some(uuid) if uuid.contains("mpath-") => {
-            let path = fs::read_dir(folder.join("slaves")).ok()?.flatten().next()?;
-            let whole = device(&path.path())?;
-            Some(uuid.split_once("-mpath-").map_or(whole.clone(), |(part, _)| format!("{whole} {part}")))
-        }
-        Some(uuid) => Some(uuid),
-        None => read("wwid").or_else(|| read("device/wwid")),
-    }
 }
 
 #[cfg(test)]
@@ -290,31 +260,5 @@ mod tests {
         assert_eq!(paths.with_timeout(disk, || thread::sleep(Duration::from_secs(3600))), None);
         assert_eq!(identity(&paths, disk), None);
         assert_eq!(check(&paths, disk, "1"), Err("the storage of /hung/web1.img does not answer".to_owned()));
-    }
-
-    #[test]
-    fn a_device_has_the_same_identity_with_and_without_multipath() {
-        let sys = tempfile::tempdir().expect("a folder");
-        let write = |name: &str, text: &str| {
-            let file = sys.path().join(name);
-            fs::create_dir_all(file.parent().expect("a folder")).expect("a folder");
-            fs::write(file, text).expect("a file");
-        };
-        write("sda/device/wwid", "naa.6001405\n");
-        write("sda/sda2/partition", "2\n");
-        write("nvme0n1/wwid", "eui.0025\n");
-        write("dm-0/dm/uuid", "mpath-36001405\n");
-        write("dm-1/dm/uuid", "part2-mpath-36001405\n");
-        write("dm-2/dm/uuid", "LVM-abc\n");
-        write("loop0/size", "0\n");
-        for (device, path) in [("dm-0", "sda"), ("dm-1", "dm-0")] {
-            fs::create_dir(sys.path().join(device).join("slaves")).expect("a folder");
-            symlink(sys.path().join(path), sys.path().join(device).join("slaves").join(path)).expect("a link");
-        }
-        let found = ["sda", "dm-0", "sda/sda2", "dm-1", "nvme0n1", "dm-2", "loop0"]
-            .map(|name| device(&sys.path().join(name)).unwrap_or_default());
-        let expected =
-            ["naa.6001405", "naa.6001405", "naa.6001405 part2", "naa.6001405 part2", "eui.0025", "LVM-abc", ""];
-        assert_eq!(found, expected);
     }
 }

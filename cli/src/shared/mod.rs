@@ -27,5 +27,6 @@ pub(crate) mod storage_hooks;
 pub(crate) mod submit;
 pub(crate) mod tables;
 pub(crate) mod times;
+pub(crate) mod virsh;
 pub(crate) mod warning;
 pub(crate) mod witness;

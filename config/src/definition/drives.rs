@@ -114,6 +114,17 @@ impl Drive {
 }
 
 impl Location {
+    /// Whether the image shares its data with the block device that has this path. `overlaps` answers that for the path of
+    /// an image. A volume must have been resolved.
+    pub fn is_on(&self, device: &str, overlaps: impl FnOnce(&str) -> bool) -> bool {
+        match self {
+            Self::Path(path) => overlaps(path),
+            // udev gives a mapped image this name, whereas QEMU opens the image without mapping it.
+            Self::Network(disk) => disk.protocol == "rbd" && device.strip_prefix("/dev/rbd/") == Some(&disk.name),
+            Self::Volume(_) => false,
+        }
+    }
+
     fn of(layer: Node<'_, '_>) -> Option<Self> {
         let source = child(layer, "source")?;
         let value = |key| source.attribute(key).map(str::to_owned);

@@ -17,6 +17,13 @@ pub struct WitnessSettings {
 }
 
 impl Cluster {
+    /// The block device of the configured witness, which no VM may use. That also holds while the heartbeats are turned
+    /// off, because they can be turned on again.
+    #[must_use]
+    pub fn witness_device(&self) -> Option<&str> {
+        self.witness.configured.as_ref().map(|witness| witness.path.as_str()).filter(|path| path.starts_with("/dev/"))
+    }
+
     /// The witness that is configured to vote, whether or not the votes of the hosts can tie.
     #[must_use]
     pub fn voting_witness(&self) -> Option<&Witness> {

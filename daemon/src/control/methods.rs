@@ -254,7 +254,9 @@ impl Backend {
         let parameters: ValidateParameters = parse_all(parameters, "definition")?;
         let found = self.ask(|answer| ControlQuery::Validate { parameters: parameters.clone(), answer }).await?;
         let mut objections = found.map_err(|fault| CallError::unavailable(&fault.message))?;
-        if let Some(claims) = objections.claims.take() {
+        if let Some(claims) = objections.claims.take()
+            && objections.conflict.is_none()
+        {
             objections.conflict = self.ask(|answer| ControlQuery::DiskConflict { parameters, claims, answer }).await?;
         }
         Ok(answer_to::<ValidateParameters>(&objections))

@@ -451,7 +451,10 @@ impl Shell {
             }
             ControlQuery::Reload { revert, answer } => self.reload_for_client(revert, answer),
             ControlQuery::Domain { name, answer } => self.vms.read_domain(name, answer),
-            ControlQuery::Validate { parameters, answer } => self.vms.validate(parameters, answer),
+            ControlQuery::Validate { parameters, answer } => {
+                let witness = self.node.state().witness_to_spare(&parameters.name, &parameters.definition);
+                self.vms.validate(parameters, witness.map(str::to_owned), answer);
+            }
             ControlQuery::DiskConflict { parameters, claims, answer } => {
                 let _ = answer.send(self.node.state().disk_refusal(&parameters.name, &parameters.definition, &claims));
             }

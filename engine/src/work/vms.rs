@@ -124,5 +124,6 @@ pub(super) fn local_state_for_work(
     let carried = local_state.of(name);
     let older = local_state.older_of(name);
     let claims = context.has(FeatureGate::DisksAreClaimed).then(|| record.claims.clone());
-    LocalState { ran_here, resumes, ran_on, disks, claims, carried, older, ..LocalState::default() }
+    let witness = context.cluster().and_then(|config| config.witness_device()).map(str::to_owned);
+    LocalState { ran_here, resumes, ran_on, disks, claims, witness, carried, older, ..LocalState::default() }
 }

@@ -130,7 +130,8 @@ Urgent {
         "Usually one definition was copied from the other. Two VMs that write to one disk corrupt it, so correct one definition now \
          with `belay vm edit web1`. Belay [does not start a VM on a disk that another one is \
          using](definitions.md#two-vms-on-one-disk). If both are already running, Belay stops neither: stop one at once, and check \
-         the file systems on that disk."
+         the file systems on that disk. The alarm is also raised for a VM with [a disk on the witness's \
+         device](witness.md#set-up-a-witness)."
     ServiceNotStopped "service-not-stopped" "A host could not stop a service" ["belay why SERVICE"]
         "A resource of the service is still active on that host, so the service cannot start anywhere else. Belay keeps retrying the \
          stop. It also [moves the host's VMs and other services away, and then fences the host](services.md#when-a-stop-fails). If a \

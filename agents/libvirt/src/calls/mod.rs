@@ -19,6 +19,7 @@ mod start;
 mod start_disks;
 mod stop;
 mod vitals;
+mod witness;
 
 use check::Candidate;
 pub(crate) use context::Context;
@@ -65,7 +66,7 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::Check { name, xml, kept_by_libvirt, disks } => {
             check::check(context, open_call, &Candidate { name, xml, kept_by_libvirt: *kept_by_libvirt, disks })
         }
-        CallKind::Validate { name, xml } => check::validate(context, open_call, name, xml),
-        CallKind::CheckHost { others, .. } => Ok(check::check_host(context, others)),
+        CallKind::Validate { name, xml, witness } => check::validate(context, open_call, name, xml, witness.as_deref()),
+        CallKind::CheckHost { others, witness, .. } => Ok(check::check_host(context, others, witness.as_deref())),
     }
 }

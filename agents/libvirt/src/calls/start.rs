@@ -19,7 +19,7 @@
 use super::context::{Active, Context, Session};
 use super::faults::{failed, refused, unless_missing};
 use super::start_disks::StartDisks;
-use super::{claims, definition, disks, needs};
+use super::{claims, definition, disks, needs, witness};
 use crate::dispatcher::OpenCall;
 use crate::left_images::check::refuse_outdated;
 use crate::log::log;
@@ -120,6 +120,8 @@ fn prepare_disks<'a>(
 ) -> Result<ControlFlow<Answer, StartDisks<'a>>, Fault> {
     activate_networks_and_pools(session, definition)?;
     let start_disks = StartDisks::new(session, vm.name, vm.xml, vm.local_state)?;
+    witness::refuse_start(&session.context.claim_paths, definition, &start_disks.drives, vm.local_state)
+        .map_err(failed)?;
     if vm.local_state.ran_on.is_some()
         && let Some(held) = start_disks.delegated_image()
     {

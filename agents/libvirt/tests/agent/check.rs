@@ -147,10 +147,11 @@ fn the_packages_for_a_tpm_are_named() {
 fn libvirt_says_what_it_has_against_a_definition() {
     let hypervisor = Embedded::new();
     let mut agent = hypervisor.agent();
-    let mut validate = |xml: &str| match agent.call(CallKind::Validate { name: "web1".into(), xml: xml.into() }) {
-        Ok(Answer::Validated(objections)) => objections,
-        other => panic!("a validation gave {other:?}"),
-    };
+    let mut validate =
+        |xml: &str| match agent.call(CallKind::Validate { name: "web1".into(), xml: xml.into(), witness: None }) {
+            Ok(Answer::Validated(objections)) => objections,
+            other => panic!("a validation gave {other:?}"),
+        };
     let good = hypervisor.definition("web1", Guest::Idle);
     assert_eq!(validate(&good), Objections::default());
 

@@ -5,6 +5,7 @@ use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::{connect_and_warn, named_service};
 use crate::shared::names::{member_name, service};
+use crate::shared::virsh::{LOCAL_URI, virsh};
 use belay_config::corosync;
 use belay_config::model::libvirt_uri;
 use belay_proto::agent::DomainDefinition;
@@ -15,26 +16,10 @@ use serde::Serialize;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
-
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-
-const LOCAL_URI: &str = "qemu:///system";
 
 /// Runs `virsh` for this host's libvirt, with this text on its standard input.
 pub(super) fn virsh_here(words: &[&str], input: String) -> Result<String, Failure> {
     virsh("this host", LOCAL_URI, words, |program| program.input(input))
-}
-
-fn virsh(host: &str, uri: &str, words: &[&str], prepare: impl FnOnce(Program) -> Program) -> Result<String, Failure> {
-    let program = Program::new("virsh", ANSWERS_WITHIN).args(["--quiet", "--connect", uri]).args(words);
-    let ended = prepare(program).run().map_err(Failure::of)?;
-    let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
-    if ended.status.success() {
-        Ok(ended.stdout)
-    } else {
-        Err(Failure::of(format!("libvirt on {host} ({uri}): {said}")))
-    }
 }
 
 /// A domain, and the libvirt that runs it.

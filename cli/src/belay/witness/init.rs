@@ -1,6 +1,6 @@
 //! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
 
-use super::{status, vote};
+use super::{status, users, vote};
 use crate::shared::client::describe;
 use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
 use crate::shared::config::versions::protocol_in_force;
@@ -92,7 +92,7 @@ fn create(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let device = if is_device(path) {
-        Some(check_device(path, cluster, console)?)
+        Some(check_device(socket, path, cluster, console)?)
     } else {
         check_directory(path, cluster).map(|()| None)?
     };
@@ -112,6 +112,10 @@ fn create(
     if declines(approval.yes, question, console)? {
         console.set_json_fields(json!({ "changed": false }));
         return Ok(1);
+    }
+    if device.is_some() && !approval.yes {
+        // A VM may have been given the device while the question was open.
+        refuse_users(socket, path, &ActiveConfig::ask(socket)?.cluster)?;
     }
     let id = match device {
         // Another host may have begun to use the device while the question was open.
@@ -174,7 +178,24 @@ fn check_directory(path: &str, cluster: &Cluster) -> Result<(), Failure> {
     storage::shared_mount(&mounts, Path::new(path)).map(drop).map_err(|why| refusal(path, why))
 }
 
-fn check_device(path: &str, cluster: &Cluster, console: &mut Console) -> Result<(Device, Content), Failure> {
+/// Fails if a VM or a service uses the device. Otherwise returns what could not be searched.
+fn refuse_users(socket: &Path, path: &str, cluster: &Cluster) -> Result<Vec<String>, Failure> {
+    let users = users::search(socket, cluster, path)?;
+    users.found.map_or(Ok(users.gaps), |user| {
+        Err(refusal(path, plain(&format!("{user}, and nothing was written. Use a device of its own for the witness"))))
+    })
+}
+
+fn check_device(
+    socket: &Path,
+    path: &str,
+    cluster: &Cluster,
+    console: &mut Console,
+) -> Result<(Device, Content), Failure> {
+    let gaps = refuse_users(socket, path, cluster)?;
+    for gap in &gaps {
+        console.print_error(&plain(&format!("warning: make sure that no VM uses {path}. Belay cannot check {gap}")));
+    }
     let device = Device::open(Path::new(path)).map_err(|error| match error.kind() {
         ErrorKind::ResourceBusy => refusal(path, "it is mounted, or is part of a multipath, RAID or LVM device"),
         _ => refusal(path, describe(&error)),
@@ -187,6 +208,10 @@ fn check_device(path: &str, cluster: &Cluster, console: &mut Console) -> Result<
     console.print_now(&plain(&format!("Checking that {path} is empty …\n")))?;
     match device.content().map_err(|error| Failure::of_file("read", Path::new(path), &error))? {
         Content::Nothing => Ok((device, Content::Nothing)),
+        Content::Data(offset) if !gaps.is_empty() => Err(refusal(
+            path,
+            format!("it holds data, beginning at byte {offset}, which may belong to a VM. Nothing was written"),
+        )),
         Content::Data(offset) => Err(refusal(
             path,
             format!(

@@ -4,6 +4,7 @@ mod init;
 mod service;
 mod status;
 mod take_over;
+mod users;
 mod vote;
 
 use crate::shared::config::change::{ActiveConfig, Approval};
@@ -32,8 +33,8 @@ Example:
     #[command(after_help = "\
 VM disks on NFS need no command, because Belay creates a witness beside them. With
 a SAN or Ceph, provide a device of 8 MiB that has the same path on all hosts, and
-run this command on one of them. It refuses a device that holds any data, and
-replaces the witness of an earlier `belay witness init`.
+run this command on one of them. It refuses a device that holds any data or that
+a VM or service names, and replaces the witness of an earlier `belay witness init`.
 
 With --vote, the witness also lets exactly one half of the cluster go on when the
 other half is lost. That replaces two_node and a quorum disk, and needs all hosts

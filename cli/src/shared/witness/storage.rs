@@ -3,7 +3,6 @@
 use super::file::{fault_of, is_device};
 use belay_proto::witness::Fault;
 use belay_system::mounts::{Mount, Mounts};
-use nix::sys::stat::{major, minor};
 use std::fs;
 use std::path::Path;
 
@@ -70,7 +69,7 @@ pub(crate) fn shared_mount<'a>(mounts: &'a Mounts, directory: &Path) -> Result<&
 
 /// Checks the block device with this number, and those from which it is built.
 pub(crate) fn check_device(number: u64) -> Result<(), Unsuitable> {
-    check_in_sysfs(Path::new("/sys"), &Path::new("/sys/dev/block").join(format!("{}:{}", major(number), minor(number))))
+    check_in_sysfs(Path::new("/sys"), &belay_system::device::in_sysfs(number))
 }
 
 fn check_in_sysfs(sys: &Path, device: &Path) -> Result<(), Unsuitable> {

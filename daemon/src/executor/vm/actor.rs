@@ -184,8 +184,8 @@ async fn ask(
     }
     match call.question {
         Request::Agent(CallKind::List) => Reply::List(agent.list(call.within).await),
-        Request::Agent(CallKind::CheckHost { others, watchdog }) => {
-            let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog }, call.within);
+        Request::Agent(CallKind::CheckHost { others, watchdog, witness }) => {
+            let calling = agent.call(CallKind::CheckHost { others: others.clone(), watchdog, witness }, call.within);
             let Some(host) = host else { return Reply::Answer(calling.await) };
             Reply::Answer(Ok(host.run_with_agent(calling, others, watchdog, call.within).await))
         }

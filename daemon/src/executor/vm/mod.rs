@@ -90,9 +90,14 @@ impl VmExecutor {
         });
     }
 
-    /// Asks libvirt to validate a definition.
-    pub fn validate(&self, parameters: ValidateParameters, answer: oneshot::Sender<Result<Objections, Fault>>) {
-        let what = CallKind::Validate { name: parameters.name, xml: parameters.definition };
+    /// Asks libvirt to validate a definition, which must have no disk on the device of the `witness`.
+    pub fn validate(
+        &self,
+        parameters: ValidateParameters,
+        witness: Option<String>,
+        answer: oneshot::Sender<Result<Objections, Fault>>,
+    ) {
+        let what = CallKind::Validate { name: parameters.name, xml: parameters.definition, witness };
         self.ask(what, answer, |found| if let Answer::Validated(objections) = found { Some(objections) } else { None });
     }
 

@@ -20,6 +20,7 @@ use belay_proto::ServiceName;
 use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::EntryPayload;
+use belay_proto::text::clean;
 use claims::Claims;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -166,7 +167,8 @@ impl Round {
         match step {
             Step::Host => {
                 let watchdog = self.order.config.uses_watchdog(self.order.node);
-                let what = CallKind::CheckHost { others: others::of(&self.order), watchdog };
+                let witness = self.order.config.witness_device().map(str::to_owned);
+                let what = CallKind::CheckHost { others: others::of(&self.order), watchdog, witness };
                 (settings.hypervisor.clone(), Request::Agent(what))
             }
             Step::Read(name) => {
@@ -223,7 +225,11 @@ impl Round {
     }
 
     fn add_of_host(&mut self, Found { finding, vms, .. }: Found) {
-        // A finding may also name unmanaged domains, which are left out.
+        // A conflict destroys data, whether or not Belay protects the domain.
+        if finding.kind == FindingKind::Conflict {
+            return self.found.entry(finding).or_default().vms.extend(vms.iter().map(|vm| clean(vm)));
+        }
+        // Another finding may also name unmanaged domains, which are left out.
         let own: Vec<ServiceName> = vms.iter().filter_map(|vm| self.managed(vm)).collect();
         own.iter().for_each(|name| self.add(Some(name), finding.clone()));
         if vms.is_empty() {

@@ -22,7 +22,7 @@ use super::managed::ManagedService;
 use super::record::ServiceRecord;
 use crate::life::{Phase, StartWhen};
 use crate::state::State;
-use belay_config::definition::{Layer, VmDefinition};
+use belay_config::definition::{Drive, Layer, VmDefinition};
 use belay_proto::disk_claims::{DiskClaim, DiskClaims};
 use belay_proto::{NodeId, ServiceName};
 
@@ -85,6 +85,19 @@ impl ManagedService<'_> {
 }
 
 impl State {
+    /// The witness's device, if this new definition of a VM must be checked against it. A definition that adds no disk is
+    /// not, so that an existing conflict does not block unrelated changes.
+    #[must_use]
+    pub fn witness_to_spare(&self, domain: &str, definition: &str) -> Option<&str> {
+        let device = self.config()?.witness_device()?;
+        let present = ServiceName::vm(domain).ok().and_then(|vm| self.definitions.text(&vm));
+        let present = present.map(|text| Drive::all(text)).unwrap_or_default();
+        Drive::all(definition)
+            .iter()
+            .any(|new| present.iter().all(|old| old.location != new.location))
+            .then_some(device)
+    }
+
     /// Why a VM must not be given this definition, whose disks resolve to `claims`: it adds a disk that another VM is
     /// using.
     ///

@@ -1,6 +1,7 @@
 //! Heartbeats on the shared storage, on four real hosts. The storage passes no image locks between hosts, so a second
 //! copy of a guest would really run and write.
 
+mod device_users;
 mod false_proofs;
 mod hand_over;
 mod storage;
@@ -30,6 +31,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("no host hands over when all hosts lose each other", hand_over::unasked)
         .scene("a drained host can unmount the storage", storage::unmounted)
         .scene("a witness that is garbled, deleted or replaced by a link causes only an alarm", storage::damaged)
+        .scene("a witness and a VM or service never get the same device", device_users::kept_apart)
         .scene("witness init overwrites no data, and a LUN vetoes a wrong BMC", storage::lun)
         .scene("no confirmation, removal or permit counts against a heartbeat", false_proofs::administrator)
         .scene("a watchdog that does not reset its host is no proof", false_proofs::watchdog)

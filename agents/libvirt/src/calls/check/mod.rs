@@ -17,7 +17,7 @@ mod selinux;
 mod validation;
 
 use super::context::Context;
-use super::{claims, disks};
+use super::{claims, disks, witness};
 use crate::dispatcher::OpenCall;
 use crate::hardware::huge_pages;
 use crate::lookup;
@@ -81,17 +81,25 @@ fn other_disks(connect: &Connect, xml: &str) -> (Vec<DiskImages>, Vec<(Probe, bo
 }
 
 /// `validate`: has libvirt check a definition before it takes effect, and resolves its disk claims.
-pub(super) fn validate(context: &Context, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
+pub(super) fn validate(
+    context: &Context,
+    open_call: &Arc<OpenCall>,
+    name: &str,
+    xml: &str,
+    witness: Option<&str>,
+) -> Result<Answer, Fault> {
     if let Err(error) = VmDefinition::read_of(name, xml) {
         return Ok(Answer::Validated(Objections { refused: Some(error.to_string()), ..Objections::default() }));
     }
     let session = context.session(open_call)?;
     let objections = session.ask("validating a definition", |connect| validation::validate(connect, xml))?;
     let claims = claims::of_definition(&session, xml).claims;
-    Ok(Answer::Validated(Objections { claims: (!claims.is_empty()).then(|| claims.into()), ..objections }))
+    let drives = session.ask("looking its disks up", |connect| Ok(lookup::resolved(connect, Drive::all(xml))))?;
+    let conflict = witness.and_then(|device| witness::conflict(&context.claim_paths, device, &drives));
+    Ok(Answer::Validated(Objections { claims: (!claims.is_empty()).then(|| claims.into()), conflict, ..objections }))
 }
 
 /// `check_host`. Only `qemu:///system` represents the whole host, so other hypervisors report nothing.
-pub(super) fn check_host(context: &Context, others: &[OtherHost]) -> Answer {
-    Answer::HostChecked(if context.is_system { host::findings(&context.link, others) } else { Vec::new() })
+pub(super) fn check_host(context: &Context, others: &[OtherHost], witness: Option<&str>) -> Answer {
+    Answer::HostChecked(if context.is_system { host::findings(context, others, witness) } else { Vec::new() })
 }

@@ -10,7 +10,9 @@ mod libvirt_guests;
 mod migration;
 mod program;
 
+use crate::calls::context::Context;
 use crate::calls::migrate::host_in;
+use crate::calls::witness;
 use crate::link::ConnectionManager;
 use crate::uplink::Uplink;
 use belay_proto::agent::OtherHost;
@@ -18,18 +20,18 @@ use belay_proto::check::{Finding, Found};
 use belay_proto::migration::MigrationLink;
 use belay_system::in_parallel;
 use guests::LocalHost;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// How long the check waits for libvirt to probe QEMU for the CPU. A later answer is still reported.
 const CPU_WITHIN: Duration = Duration::from_secs(5);
 
 /// All findings, and the running domains that each concerns.
-pub(super) fn findings(link: &Arc<ConnectionManager>, others: &[OtherHost]) -> Vec<Found> {
+pub(super) fn findings(context: &Context, others: &[OtherHost], witness: Option<&str>) -> Vec<Found> {
+    let link = &context.link;
     let here = LocalHost::ask(link);
     let of_host =
         |findings: Vec<Finding>| findings.into_iter().map(|finding| Found::new(finding, Vec::new())).collect();
-    let checks: [&(dyn Fn() -> Vec<Found> + Sync); 5] = [
+    let checks: [&(dyn Fn() -> Vec<Found> + Sync); 6] = [
         &|| {
             report_hardware(link, others);
             Vec::new()
@@ -38,6 +40,7 @@ pub(super) fn findings(link: &Arc<ConnectionManager>, others: &[OtherHost]) -> V
         &|| of_host(hook::findings()),
         &|| of_host(Vec::from_iter(libvirt_guests::finding())),
         &|| guests::findings(&here.cpus, others),
+        &|| witness.map(|device| witness::findings(context, device)).unwrap_or_default(),
     ];
     in_parallel(&checks, |check| check())
 }
