@@ -50,13 +50,21 @@ impl Overview<'_> {
     /// Whether members may be using different copies of the tie-breaker, as after its share was copied to a new server.
     /// Both halves could then win.
     ///
-    /// That is so if one member misses the heartbeat of another one that reads its own heartbeat back without a fault. A
-    /// member whose storage merely hangs or fails does not count, because it could not win.
+    /// That is so if two members miss each other's heartbeat, although each reads its own back without a fault. A member
+    /// whose storage merely hangs or fails does not count, because it could not win. Nor does one that hangs itself: it
+    /// reports no miss, and its watchdog must stay armed, because that may be the only way to fence it.
     pub(crate) fn tie_breaker_may_be_split(self) -> bool {
         let Some(witness) = self.context.tie_breaker() else { return false };
         let reports = &self.context.witnesses.access;
-        let mut missed = reports.values().filter_map(|report| report.get(&witness.id)).flat_map(|it| &it.misses);
-        self.context.has(FeatureGate::SplitTieBreakersDisarm) && missed.any(|host| self.uses_tie_breaker(*host))
+        let missed_by = |host: NodeId| {
+            let access = reports.get(&host).and_then(|report| report.get(&witness.id));
+            access.into_iter().flat_map(|it| it.misses.iter().copied())
+        };
+        let is_apart = |host: NodeId| {
+            missed_by(host).any(|other| self.uses_tie_breaker(other) && missed_by(other).any(|back| back == host))
+        };
+        self.context.has(FeatureGate::SplitTieBreakersDisarm)
+            && reports.keys().any(|host| self.uses_tie_breaker(*host) && is_apart(*host))
     }
 
     /// Whether a member has reported that the tie-breaker works for it, and that it finds its own heartbeat there.
