@@ -69,8 +69,8 @@ pub(super) struct Definitions {
     reads_edit: bool,
     /// The VMs whose start or probe is waiting for their comparison.
     held_back: BTreeSet<ServiceName>,
-    /// A start of the VM of the pending call has begun since the call was made, so the answer may show the definition that the start
-    /// wrote.
+    /// A start of the VM of the pending call has begun since the call was made, so the answer may show the definition
+    /// that the start wrote.
     is_overtaken: bool,
     /// The VMs whose last call failed. The next sweep retries them.
     failed: BTreeSet<ServiceName>,

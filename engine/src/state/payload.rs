@@ -37,8 +37,11 @@ impl State {
             EntryPayload::Config { text } => self.apply_config(text, entry.from),
             EntryPayload::Request { id, by, request } => self.apply_request(entry.from, id, by, request),
             EntryPayload::Outcome { service, epoch, outcome } => {
+                let is_current = |it: &ServiceRecord| it.epoch == *epoch && it.phase.owner() == Some(entry.from);
+                let has_started =
+                    *outcome == WorkOutcome::Started && self.services.get(service).is_some_and(is_current);
                 self.change(service, |service| service.apply_outcome(entry.from, *epoch, outcome));
-                if *outcome == WorkOutcome::Started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
+                if has_started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
                     self.definitions.note_missed_start(service);
                 }
             }

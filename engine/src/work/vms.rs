@@ -31,7 +31,7 @@ pub(super) fn assigned_definition(
     let has_rested = service.host_history.has_rested;
     let undecided = match record {
         Some(record) if has_rested && service.phase.owner() == Some(me) => {
-            record.undecided().map(|(_, change)| change.text.clone()).collect()
+            record.changes_that_hold_starts().map(|change| change.text.clone()).collect()
         }
         _ => Vec::new(),
     };

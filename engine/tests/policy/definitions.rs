@@ -474,3 +474,21 @@ fn a_change_stays_older_than_a_later_version_until_it_is_reverted() {
     found(&mut cluster, ONE, 2, Some(xml(1)));
     assert_eq!(missed(&cluster), [(false, false)], "going back on purpose undoes nothing silently");
 }
+
+#[test]
+fn a_change_from_before_a_disk_was_moved_holds_no_start() {
+    let mut cluster = cluster();
+    define(&mut cluster, on("/a"), 1);
+    let mut cluster = cluster.started_on(ONE);
+    cluster.apply(ONE, EntryPayload::Disks { vm: a(), disks: disk("/a", "/a") });
+    found(&mut cluster, ONE, 2, Some(on("/a").replace("<devices>", "<title>shop</title><devices>").as_str().into()));
+    cluster.ask(ServiceRequest::Disable { service: a() });
+    cluster.ends(ONE, WorkOutcome::Stopped);
+    define(&mut cluster, on("/b"), 2);
+    cluster.ask(ServiceRequest::Enable { service: a(), target: Some(ONE), by_domain: false });
+    cluster.ends(ONE, WorkOutcome::Started);
+    cluster.apply(ONE, EntryPayload::Disks { vm: a(), disks: disk("/b", "/b") });
+    assert_eq!(missed(&cluster), [(true, true)]);
+    let id = cluster.ask(ServiceRequest::Restart { service: a() });
+    assert_eq!(cluster.answer(&id).map(|it| it.reason.clone()), None, "the restart is in progress");
+}

@@ -149,7 +149,7 @@ impl Vm<'_> {
             );
             return Err(Failure::of(text));
         }
-        if let Some(loss) = found.iter().find_map(|found| found.loses.as_ref()).filter(|_| !force) {
+        if !force && let Some(loss) = found.iter().find_map(|found| found.loses.as_ref()) {
             return Err(Failure::of(format!(
                 "the change to {name} was not adopted, because {loss}. See it with belay vm diff {name}. Then discard \
                  it with belay vm revert {name}, or adopt it anyway with: belay vm adopt {name} --force"

@@ -38,7 +38,8 @@ impl Missed {
 impl Definition {
     /// What would be lost if this change were adopted, in words.
     pub(crate) fn lost_by(&self, change: &FoundDefinition) -> Option<String> {
-        let writes = self.image_replaced_by(change).filter(|_| change.missed.start).map(|replaced| {
+        let replaced = if change.missed.start { self.image_replaced_by(change) } else { None };
+        let writes = replaced.map(|replaced| {
             let ReplacedImage { old, new, .. } = &replaced;
             format!(
                 "it {replaced}, but the VM has been started from {old} since. What it wrote there is missing in {new}, \
@@ -53,6 +54,14 @@ impl Definition {
         });
         let losses: Vec<String> = writes.into_iter().chain(version).collect();
         (!losses.is_empty()).then(|| clean(&losses.join(". Besides, ")))
+    }
+
+    /// The undecided changes whose images a start must not ignore.
+    ///
+    /// A change no longer counts once the VM has been started from a newer version of the definition. If that version has
+    /// moved a disk, the change still names the former image, and would seem to replace the present one by it.
+    pub(crate) fn changes_that_hold_starts(&self) -> impl Iterator<Item = &FoundDefinition> {
+        self.undecided().map(|(_, change)| change).filter(|change| !(change.missed.version && change.missed.start))
     }
 
     fn image_replaced_by(&self, change: &FoundDefinition) -> Option<ReplacedImage> {
@@ -89,7 +98,7 @@ impl State {
             return None;
         }
         let record = self.definitions.get(vm)?;
-        let replaced = record.undecided().find_map(|(_, change)| record.image_replaced_by(change))?;
+        let replaced = record.changes_that_hold_starts().find_map(|change| record.image_replaced_by(change))?;
         let name = word(vm.name());
         Some(clean(&format!(
             "it keeps running, because a change in libvirt {replaced}. First keep that change with belay vm adopt {name}, \
