@@ -8,7 +8,8 @@ use crate::qcow2::IMAGES_MAX;
 use belay_config::definition::{Drive, Location, VmDefinition};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
-use nix::libc::O_NONBLOCK;
+use belay_system::file::as_root_or_owner;
+use nix::libc::{O_DIRECTORY, O_NOFOLLOW, O_NONBLOCK};
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
@@ -51,7 +52,9 @@ pub(crate) fn refuse_outdated(
         let use_disk =
             |image: &str| format!("belay vm use-disk {} {} {}", word(&vm.name), word(&drive.target), word(image));
         let Some((successor, is_missing)) = last_successor(paths, vm, image) else {
-            if let Some(base) = stamp.and_then(|stamp| committed_base(paths, vm, (path, stamp), cluster_copy)) {
+            if let Some(stamp) = stamp
+                && let Some(base) = committed_base(paths, vm, (path, stamp), cluster_copy)?
+            {
                 let (to_base, to_overlay) = if can_choose {
                     (format!("run, with the format of that file: {} --format FORMAT", use_disk(base)), use_disk(path))
                 } else {
@@ -59,8 +62,8 @@ pub(crate) fn refuse_outdated(
                 };
                 return Err(format!(
                     "Belay cannot tell which image of disk {} is the newest: the backing file {base} was written after \
-                     {path}, as by a block commit. If that commit has pivoted, {to_base}. If it was interrupted, the \
-                     backing file is incomplete, so run: {to_overlay}",
+                     {path}, as by a block commit. If that commit has pivoted, {to_base}. If it was interrupted, or \
+                     there was no commit of this image, run: {to_overlay}",
                     drive.target,
                 ));
             }
@@ -89,42 +92,53 @@ pub(crate) fn refuse_outdated(
 /// moment. Returns a backing file of the VM's image that was written after both that image and the note that it got as
 /// a backing file.
 ///
-/// A commit that the loss of the host interrupted can look the same. The overlay is then the only complete image, so the
-/// agent cannot choose. On the VM's last host there is no such doubt, because libvirt's definition shows a pivot.
+/// A commit that the loss of the host interrupted can look the same, and so can the deletion of a checkpoint, which
+/// removes a bitmap from the backing files. The overlay is then the only complete image, so the agent cannot
+/// choose. On the VM's last host there is no such doubt, because libvirt's definition shows a pivot.
 fn committed_base<'a>(
     paths: &StorageProber,
     vm: &VmDefinition,
     (overlay, own): (&str, Stamp),
     cluster_copy: &'a LocalState,
-) -> Option<&'a str> {
-    cluster_copy.ran_on.as_ref()?;
-    let was_committed_to = |path: &&str| {
-        let Some(Image { note: Some(note), stamp: Some(now), .. }) = read_own_image(paths, path) else { return false };
-        note.successor.is_of(vm)
+) -> Result<Option<&'a str>, String> {
+    // The claims list the backing files, so a VM without any needs no access to its storage here.
+    let claims = cluster_copy.ran_on.as_ref().and(cluster_copy.claims.as_deref());
+    for path in
+        claims.into_iter().flatten().filter(|it| !it.writes && it.path.starts_with('/')).map(|it| it.path.as_str())
+    {
+        // After a pivot, the lost host may hold an NFS delegation of this file, which blocks the read.
+        let base = read_own_image(paths, path).ok_or_else(|| format!("the storage of {path} does not answer"))?;
+        if let Image { note: Some(note), stamp: Some(now), .. } = base
+            && note.successor.is_of(vm)
             && note.successor.image == overlay
             && note.stamp.inode == now.inode
             && now.written > note.stamp.written.max(own.written)
-    };
-    // The claims list the backing files, so a VM without any needs no access to its storage here.
-    let backing = cluster_copy.claims.as_deref()?.iter().filter(|claim| !claim.writes && claim.path.starts_with('/'));
-    backing.map(|claim| claim.path.as_str()).find(was_committed_to)
+        {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
 }
 
 /// Like [`read_image`], for an image that the VM is about to open.
 ///
 /// An NFS client caches the absence of a note and the modification time of an image for up to a minute, which is longer
-/// than a failover takes. Opening the directory and the image makes it ask the server.
+/// than a failover takes. Opening the note's directory and the image makes it ask the server.
 fn read_own_image(paths: &StorageProber, path: &str) -> Option<Image> {
     let owned_path = PathBuf::from(path);
     let read = move || {
-        let open = |path: &Path| drop(File::options().read(true).custom_flags(O_NONBLOCK).open(path));
-        owned_path.parent().into_iter().for_each(open);
-        let image = Image::at(&owned_path).unwrap_or_default();
+        let look = || Image::at(&owned_path).unwrap_or_default();
+        let real = look().real;
+        let open = |path: &Path, flags| {
+            drop(as_root_or_owner(&real, || File::options().read(true).custom_flags(flags).open(path)));
+        };
+        real.parent().into_iter().for_each(|folder| open(folder, O_DIRECTORY));
+        let image = look();
         if image.note.is_none() || image.stamp.is_none() {
             return image;
         }
-        open(&image.real);
-        Image::at(&owned_path).unwrap_or_default()
+        open(&image.real, O_NONBLOCK | O_NOFOLLOW);
+        look()
     };
     paths.with_timeout(Path::new(path), read)
 }
