@@ -57,6 +57,12 @@ fn cause(error: &Failure) -> String {
     error.to_string().trim_start_matches("belay: ").to_owned()
 }
 
+/// Whether each host assigns this name by itself, in the order in which it finds its devices.
+fn is_named_by_its_host(path: &str) -> bool {
+    let is_kernel_name = path.strip_prefix("/dev/").is_some_and(|name| !name.contains('/'));
+    is_kernel_name || path.starts_with("/dev/mapper/mpath")
+}
+
 #[derive(Clone, Copy)]
 struct Libvirt<'a> {
     host: &'a str,
@@ -112,13 +118,19 @@ impl Search {
         let uuids = libvirt.ask(&["list", "--all", "--uuid"])?;
         for uuids in Vec::from_iter(uuids.split_whitespace()).chunks(DOMAINS_PER_CALL) {
             let commands = Vec::from_iter(uuids.iter().map(|it| format!("dumpxml {it}; dumpxml --inactive {it}")));
+            // `virsh` exits with the status of its last command only, so count what it has printed.
+            let mut unread = 2 * uuids.len();
             for xml in libvirt.ask(&[&commands.join("; ")])?.split_inclusive("\n</domain>") {
                 let Ok(VmDefinition { name, .. }) = VmDefinition::read(xml) else { continue };
+                unread = unread.saturating_sub(1);
                 let user = match ServiceName::vm(&name).ok().filter(|vm| cluster.services.contains_key(vm)) {
                     Some(vm) => vm.to_string(),
                     None => format!("the unprotected VM {name} on {}", libvirt.host),
                 };
                 self.add_disks(&user, xml, libvirt);
+            }
+            if unread > 0 {
+                self.gaps.push(format!("the VMs on {} whose definitions cannot be read", libvirt.host));
             }
         }
         Ok(())
@@ -128,6 +140,13 @@ impl Search {
         for Drive { location, target, .. } in Drive::all(xml) {
             let located =
                 if let Location::Volume(volume) = &location { self.locate(volume, libvirt) } else { Ok(location) };
+            // Such a name is still compared, because hosts with the same hardware usually assign the same names.
+            if let Ok(Location::Path(path)) = &located
+                && libvirt.uri != LOCAL_URI
+                && is_named_by_its_host(path)
+            {
+                self.gaps.push(format!("disk {target} of {user}, because {path} may be another device there"));
+            }
             match located {
                 Ok(location) => self.disks.push((user.to_owned(), location)),
                 Err(error) => self.gaps.push(format!("disk {target} of {user}: {}", cause(&error))),
