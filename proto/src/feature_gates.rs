@@ -314,14 +314,14 @@ rules! {
     }
     // From release 0.5.
     V0_5 {
-        /// A VM could start from an image that it had left, or that a change in libvirt had replaced.
+        /// A VM could start from an image that an undecided change in libvirt replaces, and the cluster did not record
+        /// what such a change had missed.
         LeftImagesHoldStarts,
-        /// A fence device that answered slowly could prove a host off, although it had never reported that host as on.
+        /// A helping member or a later attempt took a host that was off already for one that Belay had switched off, and
+        /// a successful fence test did not verify a changed outlet.
         SlowDevicesAreVerified,
-        /// Two hosts kept their watchdogs armed although each of them wrote to its own copy of the tie-breaker.
+        /// Hosts kept their watchdogs armed although they wrote to different copies of the tie-breaker.
         SplitTieBreakersDisarm,
-        /// The device of a witness could also be the disk of a VM.
-        WitnessesClaimTheirDevice,
     }
 }
 

@@ -66,7 +66,8 @@ Urgent {
         "The hosts that this host can reach have exactly half of the votes, and the [tie-breaker](tie-breaker.md) does not let them \
          go on, so they start no VMs. Either the witness does not work, or the other hosts have gone on alone, and may have accepted \
          changes that this host does not know. Start those hosts, or repair the network. If they are off and will stay off, \
-         [take over](tie-breaker.md#the-newer-host-does-not-return).\n\n\
+         [take over](tie-breaker.md#the-newer-host-does-not-return). A [drained host](tie-breaker.md#drained-hosts) also raises \
+         this alarm while it leaves the vote to the others.\n\n\
          A take-over needs a witness that works, and replacing one needs all hosts. If both the witness and the other hosts are \
          lost, [start a VM](total-loss.md#start-a-vm-without-quorum) with `belay vm permit`, or \
          [rebuild the cluster](total-loss.md#recover-from-a-permanent-loss-of-quorum) from the remaining hosts."
@@ -305,7 +306,9 @@ Host {
     WitnessFails "witness-fails" "A host cannot use a witness" ["belay witness status"]
         "For more than 15 s, a host could not read or write a [witness](witness.md), or the other hosts have not seen its \
          heartbeat there. Nothing is stopped or fenced because of that, and failover still works. But Belay may not notice if a \
-         fence device or an administrator wrongly declares that host off.\n\n\
+         fence device or an administrator wrongly declares that host off. If hosts may be using [different copies of a \
+         tie-breaker](tie-breaker.md#move-the-tie-breaker), all of them disarm their watchdogs, and a failover needs a fence \
+         device.\n\n\
          The alarm names the cause. Check the storage, and `journalctl -u belay-witness` on the host. If a witness that Belay \
          created by itself was deleted or overwritten, Belay replaces it after 5 minutes. Replace any other one with `belay \
          witness init`."
