@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use belay_lab::command::Output;
+use belay_proto::witness::WitnessId;
 use serde_json::Value;
 use std::fmt;
 
@@ -155,6 +156,8 @@ fn steady(kind: Kind, field: &str, value: Value) -> Value {
         Value::Number(_) if all || VARYING.contains(&field) => "NUMBER".into(),
         Value::String(_) if kind == Kind::Data && field == "text" => value,
         Value::String(_) if all || PROSE.contains(&field) => "TEXT".into(),
+        // Each witness has a random id.
+        Value::String(id) if field == "id" && id.parse::<WitnessId>().is_ok() => "TEXT".into(),
         // `alarms` only repeats the sentences of `alarm_details`.
         Value::Array(_) if all || field == "alarms" => "LIST".into(),
         Value::Array(values) => values.into_iter().map(|value| steady(kind, field, value)).collect(),

@@ -42,7 +42,8 @@ impl Call {
             }
         }
         if command.contains("BELAY_COMPAT=0.2 ") {
-            releases.retain(|version| version.starts_with("0.2."));
+            // 0.2.0 gives these answers anyway, and 0.3.0 ignores the variable.
+            releases.retain(|version| *version != "0.3.0");
         }
         ensure!(!releases.is_empty(), "the call belongs to no release");
         Ok(Self { line: line.to_owned(), kind, host, command: command.to_owned(), releases })
