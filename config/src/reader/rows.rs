@@ -9,8 +9,8 @@
 //! manual page and `docs/settings.md` from them. A plain attribute needs only its row and its field in the model.
 //!
 //! * `new` says that RHCS did not have the attribute. `required` tells the schema that the reader refuses a file without it.
-//! * `inherited` marks what a command such as `belay init` writes, so that a template which omits it does not remove it. If a
-//!   template could remove the attribute in an earlier release, add a condition that no configuration of that release meets.
+//! * `inherited` marks what a command such as `belay init` writes, so that a template which omits it does not remove it. If
+//!   administrators also set the attribute by hand, and remove it with templates, add a condition for the command's value.
 //! * Without `= default`, the field has the default of its type.
 //! * Without `=> field`, the module that reads the element needs code for the attribute.
 //! * The reader goes through the rows in their order. Of two names that are equally near to a mistyped one, it suggests the first.
