@@ -15,6 +15,7 @@ mod witness;
 
 use crate::secret::{Masked, is_secret};
 use belay_proto::tree::{ResourceGroup, ResourceKind};
+use belay_proto::value::bracketed;
 use belay_proto::{NodeId, ServiceName, Span};
 pub use detection::{PROFILES, Survivor, Totem, shortest_safe_token};
 pub use fence_agents::ReservationKey;
@@ -549,10 +550,16 @@ impl Cluster {
     }
 }
 
-/// The libvirt URI of another host, built from the `migration_uri` template.
+/// The libvirt URI of another host, built from the `migration_uri` template. An IPv6 address gets its brackets once,
+/// whether the template has them or not.
 #[must_use]
 pub fn libvirt_uri(migration_uri: Option<&str>, host: &str) -> String {
-    crate::secret::without_password(migration_uri.unwrap_or("qemu+ssh://%s/system")).replace("%s", host)
+    let template = crate::secret::without_password(migration_uri.unwrap_or("qemu+ssh://%s/system"));
+    // Outside of the authority, as in `?command=ssh-to-%s`, the address stays as it is.
+    let in_authority = ["://[%s]", "://%s", "@[%s]", "@%s"].iter().fold(template.to_string(), |uri, place| {
+        uri.replace(place, &format!("{}{}", place.trim_end_matches(['[', '%', 's', ']']), bracketed(host)))
+    });
+    in_authority.replace("%s", host)
 }
 
 /// Whether `short` is the host name `full` without its domain. False for addresses.

@@ -11,8 +11,9 @@ use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit};
 use belay_config::model::{Device, FenceDevice, Method};
 use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 /// The name of the fence method that `init` and `join` add.
 const METHOD: &str = "power";
@@ -91,6 +92,9 @@ pub(crate) fn name() -> Result<String, Failure> {
 
 fn ask_address(name: &str, towards: &str, silent: bool, console: &mut Console) -> Result<String, Failure> {
     let found = own_address(towards).map(|address| address.to_string());
+    if silent && found.is_none() {
+        return Err(Failure::new(2, "belay: no address of this host was found; give one with --address"));
+    }
     loop {
         let address = ask(&format!("The address of {name} for the other hosts"), found.clone(), silent, console)?;
         if silent || ensure_own_address(&address).is_ok() {
@@ -125,16 +129,26 @@ fn second_address(first: &str, arguments: &HostArgs, console: &mut Console) -> R
     }
 }
 
-/// The address with which this host reaches another one, or that of its first network card.
+/// The address with which this host reaches another one, or else that of its first network card.
 fn own_address(towards: &str) -> Option<IpAddr> {
     // Connecting a UDP socket sends nothing. It only makes the kernel choose a route and a source address.
-    let socket = UdpSocket::bind("0.0.0.0:0").ok()?;
-    let routed = socket.connect((towards, 9)).and_then(|()| socket.local_addr()).map(|own| own.ip());
-    let own = routed.ok().filter(|address| !address.is_loopback());
-    own.or_else(|| {
+    let source = |target: IpAddr| {
+        let any = if target.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+        let socket = UdpSocket::bind((any, 0)).ok()?;
+        socket.connect((target, 9)).and_then(|()| socket.local_addr()).map(|own| own.ip()).ok()
+    };
+    let is_usable = |address: &IpAddr| match address {
+        IpAddr::V4(address) => !address.is_loopback(),
+        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+    };
+    // If there is a choice, IPv4 comes first.
+    let preferred = |addresses: Vec<IpAddr>| addresses.into_iter().filter(is_usable).min_by_key(IpAddr::is_ipv6);
+    preferred(belay_system::addresses(towards).into_iter().filter_map(source).collect()).or_else(|| {
         let cards = getifaddrs().ok()?.filter(|card| !card.interface_name.starts_with("virbr"));
-        let addresses = cards.filter_map(|card| Some(card.address?.as_sockaddr_in()?.ip()));
-        addresses.map(IpAddr::V4).find(|address| !address.is_loopback())
+        let ip = |address: SockaddrStorage| {
+            address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+        };
+        preferred(cards.filter_map(|card| ip(card.address?)).collect())
     })
 }
 

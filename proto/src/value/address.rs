@@ -12,6 +12,12 @@ pub fn ip(text: &str) -> Result<IpAddr, ValueError> {
     text.parse().map_err(|_| ValueError::Other("write an address such as 192.0.2.1 or 2001:db8::1"))
 }
 
+/// A host as it is written in a URI, or before a port: an IPv6 address gets square brackets, unless it has them.
+#[must_use]
+pub fn bracketed(host: &str) -> String {
+    if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() }
+}
+
 /// Checks the IP address or the name of a host.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ mod address;
 mod amounts;
 mod characters;
 
-pub use address::{host, ip};
+pub use address::{bracketed, host, ip};
 pub use amounts::{bytes_per, duration, mebibytes};
 pub use characters::{described, misleading, visible};
 

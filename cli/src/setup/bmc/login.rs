@@ -4,6 +4,7 @@ use belay_config::edit::Attributes;
 
 /// Where a BMC is, and how to log in to it.
 pub(super) struct Login<'a> {
+    /// Without the brackets of an IPv6 address.
     pub(super) address: &'a str,
     pub(super) port: Option<&'a str>,
     pub(super) user: &'a str,
@@ -14,7 +15,9 @@ impl<'a> Login<'a> {
     pub(super) fn new(endpoint: &'a str, user: &'a str, password: &'a str) -> Self {
         let has_port = |(address, _): &(&str, &str)| !address.contains(':') || address.ends_with(']');
         let (address, port) = endpoint.rsplit_once(':').filter(has_port).unzip();
-        Self { address: address.unwrap_or(endpoint), port, user, password }
+        let address = address.unwrap_or(endpoint);
+        let address = address.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(address);
+        Self { address, port, user, password }
     }
 
     /// The arguments for a fence agent, followed by `more`.
@@ -39,8 +42,8 @@ mod tests {
             ("192.0.2.1", "192.0.2.1", None),
             ("bmc:624", "bmc", Some("624")),
             ("2001:db8::1", "2001:db8::1", None),
-            ("[2001:db8::1]", "[2001:db8::1]", None),
-            ("[2001:db8::1]:8443", "[2001:db8::1]", Some("8443")),
+            ("[2001:db8::1]", "2001:db8::1", None),
+            ("[2001:db8::1]:8443", "2001:db8::1", Some("8443")),
         ] {
             let login = Login::new(endpoint, "", "");
             assert_eq!((login.address, login.port), (address, port));

@@ -14,6 +14,7 @@ use crate::shared::config::fence_agents;
 use crate::shared::console::{Console, confirmed};
 use belay_config::edit::Attributes;
 use belay_proto::text::clean;
+use belay_proto::value::bracketed;
 use belay_system::program::{Finished, Program};
 use serde_json::Value;
 use std::time::Duration;
@@ -40,10 +41,7 @@ pub(super) struct Redfish<'a> {
 impl<'a> Redfish<'a> {
     /// Reads the service root. That needs no credentials, so none are sent before the certificate is accepted.
     pub(super) fn find(login: &'a Login<'a>) -> Result<Self, String> {
-        if login.address.contains(':') && !login.address.starts_with('[') {
-            return Err("the agent needs an IPv6 address in square brackets".to_owned());
-        }
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
         if !login.address.chars().all(is_plain) || login.port.is_some_and(|port| port.parse::<u16>().is_err()) {
             return Err("give only its address, and a port if that is not 443".to_owned());
         }
@@ -77,7 +75,10 @@ impl<'a> Redfish<'a> {
         };
         check_system(&uri, &self.get(&uri)?)?;
         let verification = if self.is_trusted { "ssl_secure" } else { "ssl_insecure" };
-        Ok(self.login.arguments(&[("systems_uri", Some(&uri)), (verification, Some("1"))]))
+        // Unlike ipmitool, this agent puts the address into a URL as it is.
+        let address = bracketed(self.login.address);
+        Ok(Login { address: &address, ..*self.login }
+            .arguments(&[("systems_uri", Some(&uri)), (verification, Some("1"))]))
     }
 
     fn accept_certificate(&self, options: &HostArgs, console: &mut Console) -> Result<(), String> {
@@ -153,7 +154,7 @@ impl<'a> Redfish<'a> {
     }
 
     fn endpoint(&self) -> String {
-        format!("{}:{}", self.login.address, self.login.port.unwrap_or("443"))
+        format!("{}:{}", bracketed(self.login.address), self.login.port.unwrap_or("443"))
     }
 
     fn get(&self, uri: &str) -> Result<Value, String> {

@@ -290,7 +290,13 @@ mod tests {
         vm.migration_uri = Some("qemu+tcp://%s/system".into());
         assert_eq!(uri(&vm, "node2", "192.0.2.2"), "qemu+tcp://10.0.0.2/system");
         assert_eq!(uri(&vm, "node3", "192.0.2.3"), "qemu+tcp://192.0.2.3/system");
+        for template in ["qemu+tls://%s:99/system?name=%s", "qemu+tls://[%s]:99/system?name=%s"] {
+            vm.migration_uri = Some(template.into());
+            assert_eq!(uri(&vm, "node3", "2001:db8::3"), "qemu+tls://[2001:db8::3]:99/system?name=2001:db8::3");
+            assert_eq!(uri(&vm, "node3", "192.0.2.3"), "qemu+tls://192.0.2.3:99/system?name=192.0.2.3");
+        }
         vm.migration_uri = Some("qemu+ssh://root:s3cret@%s/system".into());
+        assert_eq!(uri(&vm, "node3", "2001:db8::3"), "qemu+ssh://root@[2001:db8::3]/system");
         assert_eq!(uri(&vm, "node3", "node3"), "qemu+ssh://root@node3/system");
     }
 }
