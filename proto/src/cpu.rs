@@ -5,6 +5,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
+/// The register `IA32_ARCH_CAPABILITIES`, and libvirt's names for its bits. AMD's CPUs do not have it, but KVM emulates it.
+const ARCH_CAPABILITIES: &str = "arch-capabilities rdctl-no ibrs-all rsba skip-l1dfl-vmentry ssb-no mds-no pschange-mc-no \
+    tsx-ctrl taa-no sbdr-ssdp-no fbsdp-no psdp-no fb-clear bhi-no pbrsb-no gds-no rfds-no rfds-clear its-no";
+
 /// What a host's hypervisor can offer to guests, or what a running guest may be using.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cpu {
@@ -59,6 +63,28 @@ impl Cpu {
         (!missing.is_empty()).then_some(CpuMismatch::Features(missing))
     }
 
+    /// What the hardware of `host` lacks to run a guest that has this CPU.
+    #[must_use]
+    pub fn hardware_mismatch_on(&self, host: &Self) -> Option<CpuMismatch<'_>> {
+        match self.mismatch_on(host)? {
+            CpuMismatch::Features(mut missing) => {
+                missing.retain(|feature| !self.depends_on_qemu(feature));
+                (!missing.is_empty()).then_some(CpuMismatch::Features(missing))
+            }
+            vendor @ CpuMismatch::Vendor(_) => Some(vendor),
+        }
+    }
+
+    /// Whether QEMU's version, and not the hardware, decides if a host reports this feature.
+    ///
+    /// QEMU 10.1 no longer lists these, but still gives them to guests with an older machine type, so that those can
+    /// migrate.
+    #[must_use]
+    pub fn depends_on_qemu(&self, feature: &str) -> bool {
+        let is_emulated = || ARCH_CAPABILITIES.split_whitespace().any(|name| name == feature);
+        feature == "pdcm" || self.vendor.as_deref() == Some("AMD") && is_emulated()
+    }
+
     /// This CPU without the features that `other` lacks.
     #[must_use]
     pub fn limited_to(&self, other: &Self) -> Self {
@@ -97,5 +123,15 @@ mod tests {
         assert_eq!(old.mismatch_on(&amd), Some(CpuMismatch::Vendor("Intel")));
         assert_eq!(Cpu::new("qemu64", None, ["sse2"]).mismatch_on(&amd), None);
         assert!(new.limited_to(&old).is_like(&old));
+    }
+
+    #[test]
+    fn what_an_update_of_qemu_hides_is_no_difference_in_hardware() {
+        let lacks = |vendor| {
+            let before = Cpu::new("any", Some(vendor), ["arch-capabilities", "avx2", "pdcm", "rdctl-no", "sse2"]);
+            before.hardware_mismatch_on(&Cpu::new("any", Some(vendor), ["sse2"])).map(|it| it.to_string())
+        };
+        assert_eq!(lacks("AMD").as_deref(), Some("lacks avx2"));
+        assert_eq!(lacks("Intel").as_deref(), Some("lacks arch-capabilities, avx2 and rdctl-no"));
     }
 }

@@ -322,6 +322,8 @@ rules! {
         SlowDevicesAreVerified,
         /// Hosts kept their watchdogs armed although they wrote to different copies of the tie-breaker.
         SplitTieBreakersDisarm,
+        /// CPU features that only an older QEMU reports kept guests from migrating to an updated host.
+        OnlyHardwareOfCpusCounts,
     }
 }
 

@@ -7,6 +7,11 @@ use belay_proto::cpu::Cpu;
 use roxmltree::Node;
 use std::collections::BTreeSet;
 
+/// The start tag of a baseline. With libvirt's default check, a VM would start nowhere once an update of QEMU or of the
+/// microcode has removed one of its features. Without it, the guest boots with the remaining ones, and libvirt still
+/// compares those before a migration.
+const BASELINE_TAG: &str = "<cpu mode='custom' match='exact' check='none'>";
+
 /// The `<cpu>` that a guest with `host-model` gets, from libvirt's domain capabilities. It lists only the differences
 /// from its model. `None` if the hypervisor cannot tell.
 #[must_use]
@@ -30,16 +35,26 @@ pub fn cpu_with_features(expanded: &str) -> Option<Cpu> {
 /// A `<cpu>` with this model for a host, from which libvirt can compute a baseline.
 ///
 /// It mentions only the `known` features, because that libvirt may be older than the host's. A feature that the host
-/// lacks is disabled explicitly, because the model may include it.
+/// lacks is disabled explicitly, because the model may include it. So is one that the next version of QEMU may lack.
 #[must_use]
 pub fn cpu_xml(host: &Cpu, model: &str, known: &BTreeSet<&str>) -> String {
-    let offered: BTreeSet<&str> = host.features().collect();
+    let offered: BTreeSet<&str> = host.features().filter(|feature| !host.depends_on_qemu(feature)).collect();
     let features = known.iter().map(|name| {
         let policy = if offered.contains(name) { "require" } else { "disable" };
         format!("<feature policy=\"{policy}\" name=\"{}\"/>", escaped(name))
     });
     let vendor = host.vendor.iter().map(|vendor| format!("<vendor>{}</vendor>", escaped(vendor)));
     format!("<cpu><model>{}</model>{}</cpu>", escaped(model), vendor.chain(features).collect::<String>())
+}
+
+/// The `<cpu>` for a definition, from the baseline that libvirt has computed. `None` if that is not XML.
+#[must_use]
+pub fn cpu_element(baseline: &str) -> Option<String> {
+    let document = parse_xml(baseline).ok()?;
+    Some(format!(
+        "{BASELINE_TAG}\n  {}\n</cpu>\n",
+        source_of(baseline, document.root_element().children()).join("\n  ")
+    ))
 }
 
 /// Whether the guest gets all CPU features of the host on which it starts.
@@ -72,7 +87,7 @@ pub fn with_cpu_model(definition: &str, model: &str) -> Option<String> {
         _ => false,
     };
     let parts = [source_of(model, new.root_element().children().filter(is_new)), source_of(definition, kept)].concat();
-    let cpu = format!("<cpu mode='custom' match='exact'>\n    {}\n  </cpu>", parts.join("\n    "));
+    let cpu = format!("{BASELINE_TAG}\n    {}\n  </cpu>", parts.join("\n    "));
     Some(match own {
         Some(own) => replaced(definition, [(own.range(), cpu)]),
         None => {
@@ -120,7 +135,7 @@ mod tests {
         assert!(has_cpu_of_host(definition) && !has_cpu_of_host(&changed));
         assert_eq!(
             changed.lines().map(str::trim).collect::<String>(),
-            "<domain><name>a</name><cpu mode='custom' match='exact'><model>Haswell</model><vendor>Intel</vendor>\
+            "<domain><name>a</name><cpu mode='custom' match='exact' check='none'><model>Haswell</model><vendor>Intel</vendor>\
              <feature policy='disable' name='hle'/><maxphysaddr mode='passthrough'/><feature policy='disable' name='vmx'/></cpu></domain>"
         );
         assert!(

@@ -3,13 +3,13 @@
 //! `state/services/guest_cpu.rs` explains how the state knows the CPU of a guest.
 
 use super::Overview;
-use crate::placement::PlacementRequest;
+use crate::placement::{CpuComparison, PlacementRequest};
 use crate::state::State;
 use crate::state::services::guest_cpu::GuestCpu;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Policy;
 use belay_proto::cpu::Cpu;
-use belay_proto::{NodeId, NodeMode, ServiceName};
+use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName};
 use std::sync::Arc;
 
 impl<'a> Overview<'a> {
@@ -18,6 +18,14 @@ impl<'a> Overview<'a> {
         let of_owner = || self.membership.get(record.phase.owner()?)?.cpu().map(Arc::as_ref);
         let cpu = record.guest_cpu.as_ref().map(GuestCpu::cpu).or_else(of_owner)?;
         self.context.cluster()?.services.get(name)?.kind.vm()?.compare_cpu.then_some(cpu)
+    }
+
+    pub(super) fn cpu_comparison(self) -> CpuComparison {
+        if self.context.has(FeatureGate::OnlyHardwareOfCpusCounts) {
+            CpuComparison::Hardware
+        } else {
+            CpuComparison::All
+        }
     }
 
     /// The placement request for moving a running service, which for a VM is a live migration.
@@ -35,7 +43,8 @@ impl<'a> Overview<'a> {
         if record.phase.owner() == Some(host) {
             return None;
         }
-        let mismatch = self.guest_cpu(name, record)?.mismatch_on(self.membership.get(host)?.cpu()?)?;
+        let mismatch =
+            self.cpu_comparison().mismatch(self.guest_cpu(name, record)?, self.membership.get(host)?.cpu()?)?;
         Some(format!("the CPU of {} {mismatch}", self.context.node_name(host)))
     }
 }

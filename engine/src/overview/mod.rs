@@ -152,7 +152,7 @@ impl<'a> Overview<'a> {
         let cpus = self.membership.iter().filter_map(|(id, node)| Some((id, node.cpu()?.clone()))).collect();
         let input =
             Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect())
-                .with_cpus(cpus);
+                .with_cpus(cpus, self.cpu_comparison());
         if self.context.rules().units().is_empty() || !self.context.has(FeatureGate::HostHealthCounts) {
             return Some(input);
         }

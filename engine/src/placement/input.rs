@@ -9,7 +9,7 @@ use super::rules::RuleIndex;
 use crate::mutant::{self, Mutant};
 use belay_config::Validated;
 use belay_config::model::Policy;
-use belay_proto::cpu::Cpu;
+use belay_proto::cpu::{Cpu, CpuMismatch};
 use belay_proto::health::HealthReport;
 use belay_proto::huge_pages::{HugeMemory, Pools};
 use belay_proto::{NodeId, ServiceName, Size};
@@ -18,6 +18,24 @@ use std::sync::Arc;
 
 /// The assumed CPU overcommit ratio for computing a host's load: one CPU counts as this many virtual CPUs.
 const USUAL_VCPUS_A_CPU: u64 = 4;
+
+/// Which features of a guest's CPU a host must report in order to receive it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CpuComparison {
+    /// Those of the hardware.
+    Hardware,
+    /// Also those that depend on QEMU's version, as long as members of an earlier release decide that way.
+    All,
+}
+
+impl CpuComparison {
+    pub(crate) fn mismatch<'a>(self, guest: &'a Cpu, host: &Cpu) -> Option<CpuMismatch<'a>> {
+        match self {
+            Self::Hardware => guest.hardware_mismatch_on(host),
+            Self::All => guest.mismatch_on(host),
+        }
+    }
+}
 
 /// The hosts and what runs on them.
 #[derive(Clone, Debug, PartialEq)]
@@ -30,6 +48,7 @@ pub struct Input {
     reports: BTreeMap<NodeId, Arc<HealthReport>>,
     /// The CPUs of the hosts that have reported one.
     cpus: BTreeMap<NodeId, Arc<Cpu>>,
+    comparison: CpuComparison,
     /// The size assumed for services of unknown size when hosts are ranked. It is never used for capacity limits.
     pub(super) guess: Size,
 }
@@ -150,19 +169,28 @@ impl Input {
     /// Hosts without services.
     #[must_use]
     pub fn new(config: Arc<Validated>, rules: Arc<RuleIndex>, hosts: BTreeMap<NodeId, Host>) -> Self {
-        let (reports, cpus) = (BTreeMap::new(), BTreeMap::new());
-        Self { config, rules, hosts, ties: AffinityCounts::default(), reports, cpus, guess: Size::default() }
+        let (reports, cpus, comparison) = (BTreeMap::new(), BTreeMap::new(), CpuComparison::Hardware);
+        Self {
+            config,
+            rules,
+            hosts,
+            ties: AffinityCounts::default(),
+            reports,
+            cpus,
+            comparison,
+            guess: Size::default(),
+        }
     }
 
     /// Adds the hosts' CPUs, which enables their comparison with that of a migrating guest.
-    pub(crate) fn with_cpus(self, cpus: BTreeMap<NodeId, Arc<Cpu>>) -> Self {
-        Self { cpus, ..self }
+    pub(crate) fn with_cpus(self, cpus: BTreeMap<NodeId, Arc<Cpu>>, comparison: CpuComparison) -> Self {
+        Self { cpus, comparison, ..self }
     }
 
     /// Whether a host is known to lack something of the CPU that a migrating guest has.
     pub(crate) fn lacks_cpu(&self, wanted: &PlacementRequest<'_>, node: NodeId) -> bool {
         let cpus = wanted.cpu.zip(self.cpus.get(&node));
-        wanted.owner != Some(node) && cpus.is_some_and(|(guest, host)| guest.mismatch_on(host).is_some())
+        wanted.owner != Some(node) && cpus.is_some_and(|(guest, host)| self.comparison.mismatch(guest, host).is_some())
     }
 
     /// Sets the affinity counts, for an input whose hosts were created with their loads already filled in.

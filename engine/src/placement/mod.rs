@@ -26,6 +26,7 @@ pub use balance::Threshold;
 pub use choice::{Candidate, HealthPenalty, Obstacle, Penalties, best};
 pub(crate) use domain::domain_of;
 pub use domain::{Preference, Score, permits, preference};
+pub(crate) use input::CpuComparison;
 pub use input::{Host, HostLoad, Input, PlacementRequest};
 pub(crate) use loads::{Demand, Loads};
 pub use rules::{RuleIndex, makes_group};

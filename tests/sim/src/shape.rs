@@ -108,6 +108,8 @@ pub struct ClusterSpec {
     pub onboard_bmcs: Vec<u32>,
     /// The hosts whose CPU lacks a feature of the others.
     pub old_cpus: Vec<u32>,
+    /// The hosts whose QEMU no longer reports a CPU feature, although it still gives it to guests that arrive.
+    pub new_qemus: Vec<u32>,
     /// The VMs with a named CPU model, which those hosts can provide too.
     pub cpu_models: Vec<String>,
     /// The `ipport` of each BMC whose address has been changed, by host.
@@ -152,6 +154,7 @@ impl ClusterSpec {
             fabric_fencing: false,
             onboard_bmcs: Vec::new(),
             old_cpus: Vec::new(),
+            new_qemus: Vec::new(),
             cpu_models: Vec::new(),
             bmc_ports: BTreeMap::new(),
             watchdogs: Vec::new(),

@@ -8,7 +8,7 @@ use crate::shared::client::status_at;
 use crate::shared::config::change;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
-use belay_config::definition::{cpu_with_features, cpu_xml, has_cpu_of_host, with_cpu_model};
+use belay_config::definition::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, with_cpu_model};
 use belay_engine::state::State;
 use belay_proto::ServiceName;
 use belay_proto::cpu::Cpu;
@@ -24,8 +24,7 @@ pub(super) fn print(socket: &Path, console: &mut Console) -> Result<u8, Failure>
 /// Writes the baseline into the definition of a VM.
 pub(super) fn apply(own: &Vm<'_>, console: &mut Console) -> Result<u8, Failure> {
     let (version, text) = own.text(None)?;
-    let changed = with_cpu_model(&text, &baseline(own.socket, Some(&own.vm))?)
-        .ok_or_else(|| Failure::of("libvirt has not answered with a <cpu> element; see: virsh domcapabilities"))?;
+    let changed = with_cpu_model(&text, &baseline(own.socket, Some(&own.vm))?).ok_or_else(no_cpu_element)?;
     if changed == *text {
         change::nothing_changes(version, console);
         return console.print(&format!("{} has this CPU already\n", own.vm)).map(|()| 0);
@@ -67,7 +66,12 @@ fn compute(cpus: &[(&Cpu, &str)], local: &Cpu) -> Result<String, Failure> {
         virsh_here(&[&["hypervisor-cpu-baseline", "/dev/stdin", "--migratable"], options].concat(), all)
     };
     let first = cpu_with_features(&run(&local.features().collect(), &["--features"])?).unwrap_or_default();
-    run(&local.features().chain(first.features()).collect(), &[]).map(|xml| format!("{}\n", xml.trim_end()))
+    let second = run(&local.features().chain(first.features()).collect(), &[])?;
+    cpu_element(&second).ok_or_else(no_cpu_element)
+}
+
+fn no_cpu_element() -> Failure {
+    Failure::of("libvirt has not answered with a <cpu> element; see: virsh domcapabilities")
 }
 
 /// Warns of each new VM whose guest takes the CPU of its host, if that differs from host to host.
@@ -97,7 +101,7 @@ fn difference(state: &State, vm: &ServiceName) -> Option<String> {
     let cpus = state.cpus_for(Some(vm));
     let mut pairs = cpus.iter().flat_map(|better| cpus.iter().map(move |other| (better, other)));
     pairs.find_map(|((better, guest), (other, host))| {
-        let mismatch = guest.mismatch_on(host)?;
+        let mismatch = guest.hardware_mismatch_on(host)?;
         Some(format!("unlike that of {}, the CPU of {} {mismatch}", state.node_name(*better), state.node_name(*other)))
     })
 }

@@ -206,6 +206,11 @@ impl Setup {
         (old(Kind::Host).filter_map(Element::number).collect(), old(Kind::Vm).map(|vm| vm.name.clone()).collect())
     }
 
+    /// The hosts whose QEMU no longer reports a CPU feature.
+    pub(crate) fn new_qemus(&self) -> Vec<u32> {
+        self.of(Kind::Host).filter(|host| host.get("new-qemu").is_some()).filter_map(Element::number).collect()
+    }
+
     /// The `cluster.conf` of this cluster.
     #[must_use]
     pub fn text(&self, environment: &Environment) -> String {
@@ -306,7 +311,7 @@ impl Element {
     /// The attributes as XML, without those that only scenarios have.
     fn plain(&self) -> String {
         let own = |key: &str| match key {
-            "watchdog" => self.kind != Kind::Host,
+            "watchdog" | "new-qemu" => self.kind != Kind::Host,
             _ => !matches!(
                 key,
                 "fence" | "unfence" | "onboard-bmc" | "old-cpu" | "start-timeout" | "stop-timeout" | "migrate-timeout"

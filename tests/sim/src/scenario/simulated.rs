@@ -35,6 +35,7 @@ pub(super) fn shape(setup: &Setup, warnings: &[String]) -> Result<ClusterSpec, S
     shape.watchdogs = setup.watchdogs();
     shape.onboard_bmcs = setup.onboard_bmcs();
     (shape.old_cpus, shape.cpu_models) = setup.old_cpus();
+    shape.new_qemus = setup.new_qemus();
     for (name, service) in &cluster.services {
         let policy = vm_shape(&cluster, name, &service.policy);
         match service.kind.tree() {

@@ -13,19 +13,22 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(crate) struct GuestCpus(BTreeSet<String>);
 
-fn cpu(is_old: bool) -> Arc<Cpu> {
-    Arc::new(Cpu::new("sim", Some("Intel"), if is_old { &["sse2"][..] } else { &["sse2", "avx2"] }.iter().copied()))
+fn cpu(is_old: bool, has_new_qemu: bool) -> Arc<Cpu> {
+    let features = [Some("sse2"), (!is_old).then_some("avx2"), (!has_new_qemu).then_some("pdcm")];
+    Arc::new(Cpu::new("sim", Some("Intel"), features.into_iter().flatten()))
 }
 
 impl Sim {
     /// What the agent reports as the CPU of its host.
     pub(crate) fn cpu_of_host(&self, host: NodeId) -> Option<Arc<Cpu>> {
-        (!self.shape.old_cpus.is_empty()).then(|| cpu(self.shape.old_cpus.contains(&host.0)))
+        let (old_cpus, new_qemus) = (&self.shape.old_cpus, &self.shape.new_qemus);
+        let hosts_differ = !old_cpus.is_empty() || !new_qemus.is_empty();
+        hosts_differ.then(|| cpu(old_cpus.contains(&host.0), new_qemus.contains(&host.0)))
     }
 
     /// What the agent reports as the CPU model of a guest.
     pub(crate) fn cpu_model_of(&self, name: &str) -> Option<Arc<Cpu>> {
-        self.shape.cpu_models.iter().any(|vm| vm == name).then(|| cpu(true))
+        self.shape.cpu_models.iter().any(|vm| vm == name).then(|| cpu(true, true))
     }
 
     pub(crate) fn guest_probes_cpu(&mut self, host: NodeId, name: &str) {

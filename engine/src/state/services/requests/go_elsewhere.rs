@@ -119,10 +119,14 @@ impl ManagedService<'_> {
     fn refuse_unfit(&self, to: NodeId) -> Result<(), Refusal> {
         match self.overview().obstacle_on(self.name, self.record, to, self.record.phase.owner()) {
             Some((Obstacle::NotReady | Obstacle::CutOff, reason)) => Err((Code::Again, reason)),
-            Some((Obstacle::Cpu, reason)) => Err((
-                Code::Depend,
-                format!("{reason}, which its guest may be using; relocate it, which restarts it there"),
-            )),
+            Some((Obstacle::Cpu, reason)) => {
+                let mut text = format!("{reason}, which its guest may be using; relocate it, which restarts it there");
+                if self.context.has(FeatureGate::OnlyHardwareOfCpusCounts) {
+                    let set = belay_proto::text::command(&["belay", "vm", "set", self.name.name(), "compare_cpu=0"]);
+                    text += &format!(". If the hosts differ only in their version of QEMU, allow it with: {set}");
+                }
+                Err((Code::Depend, text))
+            }
             Some((what, reason)) if what.is_caused_by_other_services() || what == Obstacle::Unit => {
                 Err((Code::Depend, reason))
             }
