@@ -31,7 +31,7 @@ use std::fmt;
 pub use ceph::CephMonitors;
 pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
-pub use cpu_model::{cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
+pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
 };
@@ -275,6 +275,22 @@ pub fn with_accepted_firmware(running: &str) -> Option<String> {
     let os = child(document.root_element(), "os").filter(|os| os.attribute("firmware").is_none())?;
     child(os, "firmware")?;
     Some(replaced(running, [(os.range(), text_without(running, os, |node| node.has_tag_name("firmware"))?)]))
+}
+
+/// The form of a persistent definition that may leave its host, given libvirt's XML without and with `MIGRATABLE`.
+///
+/// The `plain` form can have what only this version of libvirt accepts, such as the watchdog that is part of each q35
+/// machine. The `migratable` form omits that. But it also omits `firmware='efi'`, so it is unfit if libvirt has found no
+/// files for that firmware: the VM would get a BIOS.
+#[must_use]
+pub fn portable(plain: String, migratable: Option<String>) -> String {
+    let names_firmware = |xml: &str| {
+        let Ok(document) = parse_xml(xml) else { return false };
+        let os = child(document.root_element(), "os");
+        let has_loader = |os| child(os, "loader").is_some_and(|loader| !text(loader).is_empty());
+        os.is_some_and(|os| os.attribute("firmware") == Some("efi") || has_loader(os))
+    };
+    migratable.filter(|migratable| names_firmware(migratable) || !names_firmware(&plain)).unwrap_or(plain)
 }
 
 /// The definition with another name. `None` if it has none.

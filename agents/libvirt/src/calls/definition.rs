@@ -5,7 +5,7 @@ use super::faults::{failed, refused, unless_missing};
 use super::{claims, disks, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::native;
-use belay_config::definition::{VmDefinition, with_accepted_firmware};
+use belay_config::definition::{VmDefinition, portable, with_accepted_firmware};
 use belay_proto::DefinitionText;
 use belay_proto::agent::{Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -53,7 +53,6 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
 /// Reads the persistent and the live definition of a domain. First removes a managed save image that is older than the
 /// disks.
 fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
-    let text = |flags| domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_SECURE).map(|text| Some(text.into()));
     let persistent = domain.is_persistent()?;
     if matches!(native::current_state(domain)?, Some((DomainState::Running, _)))
         && domain.has_managed_save(0).unwrap_or(false)
@@ -64,10 +63,11 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
     }
     // `MIGRATABLE` omits what libvirt adds at run time. Do not combine it with `INACTIVE`, which gives the definition
     // for the next start; libvirt keeps that even after the domain was undefined.
-    let running = if domain.is_active()? { text(virt_sys::VIR_DOMAIN_XML_MIGRATABLE)? } else { None };
+    let live = virt_sys::VIR_DOMAIN_XML_MIGRATABLE | virt_sys::VIR_DOMAIN_XML_SECURE;
+    let running = domain.is_active()?.then(|| domain.xml_desc(live)).transpose()?;
     Ok(DomainDefinition {
-        persistent: if persistent { text(virt_sys::VIR_DOMAIN_XML_INACTIVE)? } else { None },
-        running: running.map(|text: DefinitionText| with_accepted_firmware(&text).map_or(text, DefinitionText::from)),
+        persistent: persistent.then(|| for_next_start(domain)).transpose()?.map(DefinitionText::from),
+        running: running.map(|text| with_accepted_firmware(&text).unwrap_or(text).into()),
         // Some drivers support neither managed save nor snapshots.
         saved: persistent && domain.has_managed_save(0).unwrap_or(false),
         snapshots: if persistent { domain.num_snapshots(0).unwrap_or(0) } else { 0 },
@@ -77,6 +77,13 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
         claims: None,
         cpu: None,
     })
+}
+
+/// The definition with which a domain would start next, in the form that an older libvirt on another host accepts.
+pub(super) fn for_next_start(domain: &Domain) -> Result<String, Error> {
+    let flags = virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE;
+    // For the migratable form, libvirt parses the definition again, which can fail, for example without the emulator.
+    Ok(portable(domain.xml_desc(flags)?, domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_MIGRATABLE).ok()))
 }
 
 pub(super) fn define(context: &Context, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
@@ -97,10 +104,7 @@ pub(super) fn define(context: &Context, open_call: &Arc<OpenCall>, name: &str, x
 /// The UUID and the persistent definition of a domain. `None` if it is transient or unknown.
 pub(super) fn persistent(connect: &Connect, name: &str) -> Result<Option<(String, String)>, Error> {
     match unless_missing(connect.lookup_domain_by_name(name), ErrorNumber::NoDomain)? {
-        Some(domain) if domain.is_persistent()? => {
-            let flags = virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE;
-            Ok(Some((domain.uuid_string()?, domain.xml_desc(flags)?)))
-        }
+        Some(domain) if domain.is_persistent()? => Ok(Some((domain.uuid_string()?, for_next_start(&domain)?))),
         _ => Ok(None),
     }
 }

@@ -203,8 +203,7 @@ pub(super) fn steer(
 /// If its TPM is on shared storage, this also defines the domain there. When a migration fails, libvirt 9 deletes the
 /// TPM of a domain that is not defined on the target, although the guest is still using it on the source.
 fn prepare_target(session: &Session<'_>, name: &str, domain: &Domain, to: &str) -> Result<(), Fault> {
-    let flags = virt_sys::VIR_DOMAIN_XML_MIGRATABLE | virt_sys::VIR_DOMAIN_XML_SECURE;
-    let xml = session.ask("reading the definition", |_| domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_INACTIVE))?;
+    let xml = session.ask("reading the definition", |_| definition::for_next_start(domain))?;
     let Ok(own) = VmDefinition::read(&xml) else { return Ok(()) };
     let shares_tpm = session.context.domains.local_state.as_ref().is_some_and(|files| files.shares_tpm(name));
     if !shares_tpm && needs::networks(&own).next().is_none() && own.needed_disks().all(|disk| disk.kind != "volume") {
@@ -251,8 +250,7 @@ fn flags(target: &Target<'_>) -> u32 {
 fn data_address(target: &Target<'_>) -> Option<String> {
     match target.route.and_then(|route| route.address.as_ref()) {
         _ if target.tunnelled => None,
-        Some(address) if address.contains(':') => Some(format!("[{address}]")),
-        Some(address) => Some(address.clone()),
+        Some(address) => Some(belay_proto::value::bracketed(address)),
         None => address_in(target.to).map(str::to_owned),
     }
 }

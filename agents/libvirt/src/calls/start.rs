@@ -312,7 +312,7 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
 
 /// Sends libvirt's current definition to the daemon in a `Replaced` event, unless it equals `before`.
 fn report_definition(context: &Context, name: &str, domain: &Domain, before: Option<&str>) {
-    if let Ok(now) = domain.xml_desc(virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE)
+    if let Ok(now) = definition::for_next_start(domain)
         && before != Some(now.as_str())
     {
         let before = before.unwrap_or(&now).into();

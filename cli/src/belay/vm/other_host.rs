@@ -7,6 +7,7 @@ use crate::shared::daemon::{connect_and_warn, named_service};
 use crate::shared::names::{member_name, service};
 use crate::shared::virsh::{LOCAL_URI, virsh};
 use belay_config::corosync;
+use belay_config::definition::{portable, with_accepted_firmware};
 use belay_config::model::libvirt_uri;
 use belay_proto::agent::DomainDefinition;
 use belay_proto::control::Status;
@@ -77,12 +78,16 @@ impl Domain {
 
     pub(super) fn definition(&self) -> Result<DomainDefinition, Failure> {
         let uuid = self.uuid()?;
-        let text = |how| {
-            self.virsh(&["dumpxml", "--security-info", how, &uuid]).map(|text| format!("{}\n", text.trim_end()).into())
+        let text = |how: &[&str]| {
+            self.virsh(&[&["dumpxml", "--security-info", &uuid], how].concat())
+                .map(|text| format!("{}\n", text.trim_end()))
         };
         let is_persistent = self.virsh(&["list", "--uuid", "--persistent"])?.contains(&uuid);
-        let persistent = is_persistent.then(|| text("--inactive")).transpose()?;
-        Ok(DomainDefinition { persistent, running: Some(text("--migratable")?), ..DomainDefinition::default() })
+        let plain = is_persistent.then(|| text(&["--inactive"])).transpose()?;
+        let persistent = plain.map(|plain| portable(plain, text(&["--inactive", "--migratable"]).ok()).into());
+        let running = text(&["--migratable"])?;
+        let running = Some(with_accepted_firmware(&running).unwrap_or(running).into());
+        Ok(DomainDefinition { persistent, running, ..DomainDefinition::default() })
     }
 }
 
@@ -117,7 +122,7 @@ pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &m
         console.print_error("The serial console needs a terminal, and <console type='pty'/> in the definition.");
     }
     let display = domain.virsh(&["domdisplay", &uuid])?;
-    let address = if domain.address.contains(':') { format!("[{}]", domain.address) } else { domain.address };
+    let address = belay_proto::value::bracketed(&domain.address);
     let viewer =
         belay_proto::text::command(&["virt-viewer", "--connect", &format!("qemu+ssh://root@{address}/system"), &uuid]);
     console.print_result(&Screen { host: domain.host, display: with_port(display.trim()) }, |it, _| {
