@@ -15,7 +15,7 @@ use belay_engine::node::Event;
 use belay_engine::work::CorosyncWork;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{CorosyncFile, FeatureGate, NodeId, hash};
-use belay_system::program::Program;
+use belay_system::program::{Finished, Program};
 use belay_system::{Scratch, addresses, is_own, link_backup, migration_keys, replace_text};
 use std::fs;
 use std::io;
@@ -88,8 +88,7 @@ impl Shell {
                 let _ = reports.send(Event::Report(EntryPayload::CorosyncFile(file)));
             }
             if let Some(text) = work.read {
-                // This makes corosync reload the file on all hosts.
-                let trouble = run(&["corosync-cfgtool", "-R"]).err();
+                let trouble = reload_on_all_hosts().err();
                 // Do not report a failure if corosync is not running. When it is back, the new view requests the reload
                 // again.
                 if !trouble.as_ref().is_some_and(|error| error.contains(NOT_RUNNING)) {
@@ -201,10 +200,20 @@ fn check_with_corosync(text: &str, own_address: Option<&str>, folder: &Path) -> 
     })
 }
 
-/// Runs a command. If it fails, returns the first line of its stderr that mentions an error.
+/// Makes corosync read its file again.
+fn reload_on_all_hosts() -> Result<(), String> {
+    // The tool of corosync 3.1.9 exits with 0 even if corosync has refused the file. It prints the same error as before.
+    run_checking(&["corosync-cfgtool", "-R"], |output| output.status.success() && output.stderr.trim().is_empty())
+}
+
 fn run(command: &[&str]) -> Result<(), String> {
+    run_checking(command, |output| output.status.success())
+}
+
+/// Runs a command. If it fails, returns the first line of its stderr that mentions an error.
+fn run_checking(command: &[&str], has_succeeded: fn(&Finished) -> bool) -> Result<(), String> {
     let output = Program::of_words(command, PROGRAM_LIMIT).run().map_err(|error| error.to_string())?;
-    if output.status.success() {
+    if has_succeeded(&output) {
         return Ok(());
     }
     let said = output.stderr;
