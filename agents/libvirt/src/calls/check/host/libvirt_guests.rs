@@ -19,7 +19,9 @@ pub(super) fn finding() -> Option<Finding> {
 fn is_enabled(folder: &Path, unit: &str) -> bool {
     let wants = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut wants = wants.filter(|path| path.extension().is_some_and(|end| end == "wants" || end == "requires"));
-    wants.any(|folder| folder.join(unit).is_symlink())
+    // `systemctl mask` leaves those links in place.
+    let is_masked = fs::read_link(folder.join(unit)).is_ok_and(|target| target == Path::new("/dev/null"));
+    !is_masked && wants.any(|folder| folder.join(unit).is_symlink())
 }
 
 #[cfg(test)]
@@ -27,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_unit_is_enabled_if_any_target_wants_it() {
+    fn a_unit_is_enabled_if_any_target_wants_it_and_it_is_not_masked() {
         let folder = tempfile::tempdir().expect("a folder");
         let wants = folder.path().join("multi-user.target.wants");
         fs::create_dir(&wants).expect("a folder");
@@ -35,5 +37,7 @@ mod tests {
         std::os::unix::fs::symlink("/nowhere/a.service", wants.join("a.service")).expect("a link");
         assert!(is_enabled(folder.path(), "a.service"));
         assert!(!is_enabled(folder.path(), "b.service"));
+        std::os::unix::fs::symlink("/dev/null", folder.path().join("a.service")).expect("a link");
+        assert!(!is_enabled(folder.path(), "a.service"), "it is masked");
     }
 }
