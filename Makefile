@@ -14,7 +14,7 @@ CONSOLE_SCRIPT := console/dist/belay.js
 WORKSPACE := --workspace
 LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
-.PHONY: help demo check test test-all lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions machines slow-tests silence record-release \
+.PHONY: help demo check test test-all lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions debian-testing machines slow-tests silence record-release \
     bench bench-hosts bench-peers pages book console build install deb rpm clean
 
 help:
@@ -80,15 +80,24 @@ fresh-12:
 	@tests/fresh/machine bookworm root 'make demo ONCE=1'
 fresh-13:
 	@tests/fresh/machine trixie newcomer 'make demo ONCE=1 && tests/fresh/varlinkctl'
-distributions: ## the packages on Debian 13, with virtqemud, with rpm, and with real databases and Samba (CI does not run it)
+distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, and real databases and Samba (CI does not run it)
 	@packaging/install-prerequisites test && packaging/install-prerequisites package
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
-	@$(MAKE) --no-print-directory deb rpm PROFILE=debug
+	@$(MAKE) --no-print-directory deb PROFILE=debug
+	tests/fresh/without-apt bash -c 'packaging/install-prerequisites rpm && $(MAKE) --no-print-directory rpm PROFILE=debug'
 	tests/fresh/rpm
 	tests/fresh/programs
-	tests/fresh/host trixie
-	tests/fresh/modular
+	tests/fresh/host bookworm && tests/fresh/upgradable
+	tests/fresh/host trixie && tests/fresh/modular
+	tests/lab/linux/make
 	$(LAB) --ignored distributions/
+	@$(MAKE) --no-print-directory debian-testing
+debian-testing: TESTING ?= forky
+debian-testing: ## the part of it that finds a Rust on Debian testing, and plays the scenes with libvirt's tools there
+	tests/fresh/machine $(TESTING) root 'packaging/install-prerequisites check'
+	tests/lab/system $(TESTING)
+# Its systemd no longer boots with the old control groups, which this machine may have.
+	BELAY_LAB_SYSTEM=$(TESTING) SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 tests/run --piece libvirt-tools
 machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs witness storage:lvm storage:drbd patch-ceph
 machines: MACHINES_13 ?= storage:lvm gfs2
 machines: ## emulated machines with watchdogs, AppArmor, GFS2, SCSI reservations, NFS, the witness, LVM and DRBD (slow; CI does not run it)

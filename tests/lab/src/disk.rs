@@ -48,16 +48,16 @@ pub enum System {
 }
 
 impl System {
-    /// The system of the scenes that ask for no particular one: this machine's, or the Debian release that
-    /// `BELAY_LAB_SYSTEM` names.
+    /// The system of the running test: this machine's if its name says so ([`crate::suite`]), and otherwise Debian 13,
+    /// or the release that `BELAY_LAB_SYSTEM` names.
     ///
     /// # Errors
     /// As [`System::debian`].
     pub fn usual() -> Result<Self> {
-        match std::env::var("BELAY_LAB_SYSTEM") {
-            Ok(release) if !release.is_empty() => Self::debian(&release),
-            _ => Ok(Self::Configured("/".into())),
+        if crate::suite::is_on_own_system() {
+            return Ok(Self::Configured("/".into()));
         }
+        Self::debian(std::env::var("BELAY_LAB_SYSTEM").as_deref().unwrap_or("trixie"))
     }
 
     /// A Debian release, such as `trixie`, whichever this machine has.

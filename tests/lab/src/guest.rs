@@ -8,9 +8,9 @@
 
 use crate::lab::{Lab, repository};
 use crate::network::{self, Station};
-use crate::thread::BASE;
+use crate::thread::{BASE, LabThread};
 use crate::writes::{self, Boot};
-use crate::{Host, command, linux};
+use crate::{Host, command, expect, linux, until};
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::ErrorKind;
@@ -74,6 +74,7 @@ impl Lab {
     /// When they cannot be written.
     pub fn add_guest(&self, guest: Guest, number: usize) -> Result<()> {
         let station = guest.networked.then(|| Station::new(number, guest.linux)).transpose()?;
+        expect::new_record(guest.name);
         self.thread().ask(move |machines| {
             machines.switch.guests.extend(station.map(|station| (guest.name.to_owned(), station)));
             make(guest, number, station)
@@ -99,17 +100,33 @@ impl Lab {
         writes::read(&output).iter().skip(boots).any(|boot| boot.writes > 0)
     }
 
+    /// Waits until the disk of a guest has acknowledged two more writes.
+    ///
+    /// # Errors
+    /// When that takes longer than `limit`.
+    pub fn wait_for_writes(&self, guest: &str, limit: Duration) -> Result<()> {
+        let written = || self.history(guest).ok()?.last().map(|boot| boot.counter + boot.writes);
+        let before = written().unwrap_or(0);
+        until(&format!("{guest} writes to its disk"), limit, || written().filter(|&now| now > before + 1)).map(drop)
+    }
+
+    /// Calls `cause`, and waits until each of these guests has booted and written since.
+    ///
+    /// # Errors
+    /// When `cause` fails, or the wait takes longer than `limit`.
+    pub fn boot_after<T>(&self, guests: &[&str], limit: Duration, cause: impl FnOnce() -> Result<T>) -> Result<()> {
+        let before: Vec<usize> = guests.iter().map(|guest| self.boots(guest)).collect::<Result<_>>()?;
+        cause()?;
+        let are_back = || guests.iter().zip(&before).all(|(guest, &boots)| self.writes_after(guest, boots));
+        until(&format!("another boot of {}", guests.join(", ")), limit, || are_back().then_some(())).map(drop)
+    }
+
     /// The boots of a guest so far, in order.
     ///
     /// # Errors
     /// When its serial output cannot be read.
     pub fn history(&self, guest: &str) -> Result<Vec<Boot>> {
-        let file = format!("{BASE}/shared/{guest}.serial");
-        self.thread().ask(move |_| match fs::read_to_string(&file) {
-            Ok(output) => Ok(writes::read(&output)),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error).context(file),
-        })
+        history(self.thread(), guest)
     }
 
     /// How often a guest has booted.
@@ -133,6 +150,7 @@ impl Lab {
     /// # Errors
     /// When its serial output cannot be emptied.
     pub fn forget_writes(&self, guest: &str) -> Result<()> {
+        expect::new_record(guest);
         let file = format!("{BASE}/shared/{guest}.serial");
         self.thread().ask(move |_| fs::write(&file, "").context(file))
     }
@@ -143,17 +161,33 @@ impl Lab {
     /// # Errors
     /// When the shared directory cannot be read.
     pub fn lost_writes(&self) -> Result<Vec<String>> {
-        let names = self.thread().ask(|_| {
-            let files = fs::read_dir(format!("{BASE}/shared"))?;
-            let name = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".serial")?.to_owned());
-            Ok(files.flatten().filter_map(name).collect::<Vec<_>>())
-        })?;
-        let mut faults = Vec::new();
-        for name in names {
-            faults.extend(writes::faults(&name, &self.history(&name)?));
-        }
-        Ok(faults)
+        Ok(histories(self.thread())?.iter().flat_map(|(guest, boots)| writes::faults(guest, boots)).collect())
     }
+}
+
+fn history(thread: &LabThread, guest: &str) -> Result<Vec<Boot>> {
+    let file = format!("{BASE}/shared/{guest}.serial");
+    thread.ask(move |_| match fs::read_to_string(&file) {
+        Ok(output) => Ok(writes::read(&output)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error).context(file),
+    })
+}
+
+/// The boots of all guests, including those that are gone.
+pub(crate) fn histories(thread: &LabThread) -> Result<Vec<(String, Vec<Boot>)>> {
+    let names = thread.ask(|_| {
+        let files = fs::read_dir(format!("{BASE}/shared"))?;
+        let name = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".serial")?.to_owned());
+        Ok(files.flatten().filter_map(name).collect::<Vec<_>>())
+    })?;
+    names.into_iter().map(|name| history(thread, &name).map(|boots| (name, boots))).collect()
+}
+
+/// How long ago a guest last wrote to its serial port, or `None` if it never has.
+pub(crate) fn silence(thread: &LabThread, guest: &str) -> Option<Duration> {
+    let written = fs::metadata(thread.path(format!("shared/{guest}.serial"))).ok()?.modified().ok()?;
+    Some(written.elapsed().unwrap_or_default())
 }
 
 impl Host {

@@ -77,6 +77,7 @@ impl Host {
     /// # Errors
     /// When it does not die.
     pub fn power_cut(&self) -> Result<()> {
+        crate::expect::outage(&self.name);
         let name = self.name.clone();
         self.thread.ask(move |machines| machines.power_off(&name))
     }
@@ -113,6 +114,18 @@ impl Host {
     /// When the lab fails to do it.
     pub fn heal_link(&self) -> Result<()> {
         self.link(true)
+    }
+
+    /// Limits the memory that migrations from this host transfer to 1 MB/s, until its next boot. libvirt's own limit is
+    /// not enough: with parallel connections, QEMU sends several times as much.
+    ///
+    /// # Errors
+    /// When `tc` fails.
+    pub fn slow_down_migrations(&self) -> Result<()> {
+        let shape = "tc qdisc add dev host0 root handle 1: htb && \
+             tc class add dev host0 parent 1: classid 1:1 htb rate 8mbit && \
+             tc filter add dev host0 parent 1: protocol ip u32 match ip dport 49152 0xffc0 flowid 1:1";
+        self.must(shape).map(drop)
     }
 
     /// Freezes all processes of the host, as when its kernel hangs, or resumes them.

@@ -3,6 +3,7 @@
 use crate::bmc::{BmcFault, Bmcs, Call};
 use crate::disk::System;
 use crate::host::{COMMAND_LIMIT, Host};
+use crate::power::{BRIDGE, ip};
 use crate::thread::{BASE, LabThread};
 use crate::{command, disk};
 use anyhow::{Context, Result, bail};
@@ -68,7 +69,9 @@ impl Lab {
         let bmcs = Bmcs::start(&thread, BMC_ADDRESS, &names)?;
         let host = |(number, name)| Host { name, number, thread: Rc::clone(&thread) };
         let hosts = names.into_iter().enumerate().map(host).collect();
-        Ok(Self { hosts, bmcs, thread })
+        let lab = Self { hosts, bmcs, thread };
+        crate::expect::watch(&lab);
+        Ok(lab)
     }
 
     /// Creates hosts, switches them on and waits until they have booted.
@@ -139,6 +142,17 @@ impl Lab {
         self.bmcs.add(&self.thread, BMC_ADDRESS, &format!("{}.2", host.name), port)
     }
 
+    /// Gives the bridge this IPv6 address, and makes the BMCs listen there instead.
+    ///
+    /// # Errors
+    /// When `ip` fails, or `ipmi_sim` cannot be started.
+    pub fn move_bmcs(&self, address: &'static str) -> Result<()> {
+        self.thread.ask(move |_| ip(&["address", "add", &format!("{address}/64"), "dev", BRIDGE, "nodad"]))?;
+        self.hosts
+            .iter()
+            .try_for_each(|host| self.bmcs.add(&self.thread, address, &host.name, crate::bmc::port(host.number)))
+    }
+
     /// Gives a host a BMC that speaks Redfish, and returns the fingerprint of its certificate.
     ///
     /// # Errors
@@ -192,7 +206,7 @@ impl Lab {
         self.thread.ask(move |_| command.spawn().with_context(|| format!("cannot start {command:?}")))
     }
 
-    pub(crate) fn thread(&self) -> &LabThread {
+    pub(crate) fn thread(&self) -> &Rc<LabThread> {
         &self.thread
     }
 

@@ -1,13 +1,13 @@
 //! The lab: a cluster of real hosts in containers on one machine, for end-to-end tests.
 //!
 //! Each host is a Debian with systemd, journald, corosync and libvirtd, booted by `systemd-nspawn` from an overlay of
-//! this machine's disk. It has a network card on a bridge, a BMC that really powers it off, and a shared directory
+//! Debian 13 or of this machine's disk. It has a network card on a bridge, a BMC that really powers it off, and a shared directory
 //! instead of a SAN. A test is called a *scene*, and the scenes of a *suite* share one cluster.
 //!
 //! ```text
 //!   test ── Lab ── lab thread   : own network and mount namespace, controls all power
 //!                    ├── bridge 10.77.0.1 ───┬──────────┬──────────┐
-//!                    ├── systemd-nspawn      h1         h2         h3      (overlay of /, upper layer on a tmpfs)
+//!                    ├── systemd-nspawn      h1         h2         h3      (overlays, upper layer on a tmpfs)
 //!                    └── ipmi_sim            623 of h1  of h2      of h3   (its script asks the lab thread)
 //! ```
 //!
@@ -25,6 +25,7 @@ pub mod command;
 pub mod copies;
 pub mod device;
 pub mod disk;
+pub mod expect;
 pub mod guest;
 pub mod host;
 pub mod iscsi;
@@ -41,6 +42,7 @@ pub mod shop;
 pub mod storage;
 pub mod suite;
 pub mod thread;
+pub mod virt_install;
 pub mod wait;
 pub mod writes;
 

@@ -36,13 +36,25 @@ pub fn prepare(disk: &Path) -> Result<()> {
     command::must(Command::new("mkfs.ext4").args(["-q", "-b", "1024"]).arg(disk), LIMIT).map(drop)
 }
 
+/// The options with which `virt-install` makes a Linux guest. Its kernel is not signed for Secure Boot.
+pub(crate) fn virt_install_options(name: &str) -> String {
+    let [kernel, initrd] = FILES;
+    format!(
+        "--memory 256 --tpm emulator,model=tpm-crb,version=2.0 --xml ./features/tcg/tb-cache=131072 \
+         --boot 'uefi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no,kernel={SHARED}/{kernel},\
+         initrd={SHARED}/{initrd},kernel_args={KERNEL_OPTIONS}' \
+         --serial file,path={SHARED}/{name}.console --serial file,path={SHARED}/{name}.serial"
+    )
+}
+
 /// The definition of a Linux guest.
 pub(crate) fn definition(name: &str, number: usize, station: Option<Station>) -> String {
     let devices = network::devices(station);
     let address = station.map(|it| format!(" address={}/{}", it.address, network::PREFIX)).unwrap_or_default();
     let [kernel, initrd] = FILES;
-    // The small firmware boots faster with a TPM.
-    let size = if Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists() { "" } else { "_4M" };
+    // The small firmware boots faster with a TPM, but Debian 13 no longer has it.
+    let is_small = crate::suite::is_on_own_system() && Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists();
+    let size = if is_small { "" } else { "_4M" };
     format!(
         "<domain type='qemu'>\n  <name>{name}</name>\n  <uuid>be1a0000-0000-4000-8000-{number:012x}</uuid>\n  \
          <memory unit='MiB'>256</memory>\n  <vcpu>1</vcpu>\n  \

@@ -9,16 +9,16 @@
         .set    NETWORKED, 1
         .set    frames, 0x1000          # 8 buffers of 2 KiB
         # A queue has its descriptors, then the ring of available buffers, and on the next page the ring of used buffers. Each ring has its
-        # index at 2 and its entries from 4. QEMU's queues have 128 entries for the balloon, and 256 for the card.
-        .set    stats, 0x5000
-        .set    stats_available, stats + 0x800
-        .set    stats_used, stats + 0x1000
-        .set    rx, 0xa000
-        .set    rx_available, rx + 0x1000
-        .set    rx_used, rx + 0x2000
-        .set    tx, 0xd000
-        .set    tx_available, tx + 0x1000
-        .set    tx_used, tx + 0x2000
+        # index at 2 and its entries from 4. The number of entries depends on QEMU's version, so each queue gets 32 KiB, which is enough
+        # for 1024. These are their segments.
+        .set    stats, 0x2000
+        .set    rx, 0x2800
+        .set    tx, 0x3000
+        .set    stats_rings, 0x8580     # the segments of a queue's two rings
+        .set    rx_rings, 0x8584
+        .set    tx_rings, 0x8588
+        .set    AVAILABLE, 0
+        .set    USED, 2
         .set    card, 0x8500            # the first port of each device, or 0
         .set    balloon, 0x8502
         .set    received, 0x8504
@@ -30,6 +30,7 @@
         # Registers, from the first port.
         .set    FEATURES, 4
         .set    PAGE, 8
+        .set    SIZE, 12
         .set    SELECT, 14
         .set    NOTIFY, 16
         .set    STATUS, 18
@@ -40,9 +41,14 @@
         mov     $\value, \through
         out     \through, %dx
         .endm
-        .macro  queue number, address
+        .macro  queue number, segment, rings            # returns its descriptors in %fs, and their number in %cx
         write   SELECT, \number
-        write   PAGE, (\address>>12), %eax
+        mov     $\segment, %bx
+        mov     $\rings, %si
+        call    start_queue
+        .endm
+        .macro  index rings, ring                       # makes %fs:2 the index of this ring
+        mov     \rings + \ring, %fs
         .endm
         .macro  zero from, to
         mov     $\from, %di
@@ -72,17 +78,15 @@ program:
 start_devices:
         cld
         xor     %al, %al                # a reboot keeps the memory
-        zero    stats, stats_used + 0x800       # the stack follows
         zero    card, 0x8600
-        zero    rx, 0x10000
         mov     $0x1002, %cx
         call    find
         jc      1f
         mov     %bp, balloon
         write   FEATURES, 2, %eax       # the queue for statistics
-        queue   2, stats
-        movw    $statistic, stats
-        movw    $10, stats + 8
+        queue   2, stats, stats_rings
+        movw    $statistic, %fs:0
+        movw    $10, %fs:8
         write   STATUS, 7, %al          # the driver is ready
 1:      mov     $0x1000, %cx
         call    find
@@ -95,22 +99,24 @@ start_devices:
 2:      insb
         inc     %dx
         loop    2b
-        queue   0, rx
-        queue   1, tx
-        movw    $answer, tx
-        movw    $HEADER + 60, tx + 8
-        mov     $rx, %si
-        mov     $rx_available + 4, %di
+        queue   1, tx, tx_rings
+        movw    $answer, %fs:0
+        movw    $HEADER + 60, %fs:8
+        queue   0, rx, rx_rings
+        mov     rx_rings + AVAILABLE, %gs
+        xor     %si, %si
+        mov     $4, %di
         xor     %ax, %ax
 3:      call    buffer
-        mov     %bx, (%si)
-        movw    $2048, 8(%si)
-        movw    $2, 12(%si)             # the device writes to it
+        mov     %bx, %fs:(%si)
+        movw    $2048, %fs:8(%si)
+        movw    $2, %fs:12(%si)         # the device writes to it
         add     $16, %si
-        stosw
-        inc     %al
-        jnz     3b
-        movw    $8, rx_available + 2
+        mov     %ax, %gs:(%di)
+        add     $2, %di
+        inc     %ax
+        loop    3b
+        movw    $8, %gs:2
         write   STATUS, 7, %al
         write   NOTIFY, 0
         mov     $answer + HEADER, %di   # a gratuitous ARP request, or the switch would keep the port of its last host for minutes
@@ -127,6 +133,27 @@ everyone:
         .fill   6, 1, 0xff
 request:
         .byte   8, 6, 0, 1, 8, 0, 6, 4, 0, 1
+
+# Empties the selected queue at the segment in %bx, gives it to the device, and stores the segments of its rings at %si.
+start_queue:
+        mov     %bx, %es
+        xor     %al, %al
+        zero    0, 0x8000
+        push    %ds
+        pop     %es
+        lea     SIZE(%bp), %dx
+        in      %dx, %ax
+        mov     %ax, %cx
+        add     %bx, %ax                # a descriptor has 16 bytes, like a step from one segment to the next
+        mov     %ax, AVAILABLE(%si)
+        or      $0xff, %al              # the next page
+        inc     %ax
+        mov     %ax, USED(%si)
+        movzbl  %bh, %eax
+        lea     PAGE(%bp), %dx
+        out     %eax, %dx
+        mov     %bx, %fs
+        ret
 
 # Resets the virtio device with the PCI id in %cx, and returns its first port in %bp. Sets the carry flag if there is none.
 find:   mov     $0xb102, %ax
@@ -158,19 +185,25 @@ poll_devices:
         mov     balloon, %bp
         test    %bp, %bp
         jz      1f
-        mov     stats_used + 2, %ax     # QEMU asks by returning the buffer
-        cmp     stats_available + 2, %ax
+        index   stats_rings, USED       # QEMU asks by returning the buffer
+        mov     %fs:2, %ax
+        index   stats_rings, AVAILABLE
+        cmp     %fs:2, %ax
         jne     1f
-        incw    stats_available + 2
+        incw    %fs:2
         write   NOTIFY, 2
 1:      mov     card, %bp
+        test    %bp, %bp
+        jz      2f
         mov     received, %ax
-        cmp     rx_used + 2, %ax
+        index   rx_rings, USED
+        cmp     %fs:2, %ax
         je      2f
         call    buffer
         call    arp
         incw    received
-        incw    rx_available + 2
+        index   rx_rings, AVAILABLE
+        incw    %fs:2
         write   NOTIFY, 0
         jmp     1b
 2:      ret
@@ -184,8 +217,10 @@ arp:    add     $HEADER, %bx
         mov     mac + 2, %eax
         cmp     38(%bx), %eax
         jne     1f
-        mov     tx_used + 2, %ax        # QEMU may still read the last answer
-        cmp     tx_available + 2, %ax
+        index   tx_rings, USED          # QEMU may still read the last answer
+        mov     %fs:2, %ax
+        index   tx_rings, AVAILABLE
+        cmp     %fs:2, %ax
         jne     1f
         mov     $answer + HEADER, %di
         copy    6(%bx), 6
@@ -196,7 +231,8 @@ arp:    add     $HEADER, %bx
         copy    mac, 6
         copy    mac+2, 4
         copy    22(%bx), 10
-send:   incw    tx_available + 2
+send:   index   tx_rings, AVAILABLE
+        incw    %fs:2
         write   NOTIFY, 1
 1:      ret
 

@@ -4,6 +4,7 @@
 use crate::cgroup;
 use crate::command::must;
 use crate::network::switch::Switch;
+use crate::processes::{Processes, Qemu};
 use crate::storage::{self, Storage};
 use crate::thread::BASE;
 use anyhow::{Context, Result, anyhow, bail};
@@ -38,7 +39,16 @@ pub struct Machines {
     devices: BTreeMap<String, Child>,
     /// The guest network.
     pub(crate) switch: Switch,
+    /// The outages that [`crate::expect`] has not collected yet.
+    pub(crate) outages: Vec<Outage>,
     closed: bool,
+}
+
+/// A host has gone off.
+pub(crate) struct Outage {
+    pub(crate) host: String,
+    /// The guests that were running there.
+    pub(crate) guests: BTreeSet<String>,
 }
 
 struct Running {
@@ -89,6 +99,8 @@ impl Machines {
     /// When its processes do not exit.
     pub fn power_off(&mut self, name: &str) -> Result<()> {
         let Some(mut running) = self.running.remove(name) else { return Ok(()) };
+        let guests = self.guests().into_iter().filter(|(host, _)| host == name).map(|(_, qemu)| qemu.vm).collect();
+        self.outages.push(Outage { host: name.to_owned(), guests });
         // Take the link down first. Otherwise this machine's kernel would close the TCP connections of the killed
         // processes, which a host without power cannot do.
         let _ = set_link(name, false);
@@ -208,6 +220,12 @@ impl Machines {
         self.running.iter().map(of).collect()
     }
 
+    /// The guests that run now, each with its host.
+    pub(crate) fn guests(&self) -> Vec<(String, Qemu)> {
+        let host = |qemu: &Qemu| self.host_namespaces.get(&pid_namespace(qemu.pid).ok()?).cloned();
+        Processes::default().guests().into_iter().filter_map(|qemu| Some((host(&qemu)?, qemu))).collect()
+    }
+
     /// The host of each process id namespace.
     #[must_use]
     pub fn host_namespaces(&self) -> BTreeMap<u64, String> {
@@ -240,11 +258,13 @@ impl Machines {
         ip(&["link", "set", BRIDGE, "up"])
     }
 
-    /// Starts a program that simulates a device, and registers it under a name. It is killed when the lab is closed.
+    /// Starts a program that simulates a device, and registers it under a name, in place of an earlier one. It is
+    /// killed when the lab is closed.
     ///
     /// # Errors
     /// When it cannot be started.
     pub fn add_device(&mut self, name: &str, program: &str, arguments: &[&str], log: &str) -> Result<()> {
+        self.devices.remove(name).into_iter().for_each(end);
         let log = File::create(log)?;
         let child = bound_to_this_thread(program)
             .args(arguments)
@@ -272,10 +292,7 @@ impl Machines {
         for name in self.running.keys().cloned().collect::<Vec<_>>() {
             let _ = self.power_off(&name);
         }
-        for mut device in std::mem::take(&mut self.devices).into_values() {
-            let _ = device.kill();
-            let _ = device.wait();
-        }
+        std::mem::take(&mut self.devices).into_values().for_each(end);
         self.closed = true;
     }
 
@@ -284,6 +301,11 @@ impl Machines {
     pub fn closed(&self) -> bool {
         self.closed
     }
+}
+
+fn end(mut device: Child) {
+    let _ = device.kill();
+    let _ = device.wait();
 }
 
 /// A command whose process the kernel kills when the lab's thread ends.

@@ -21,6 +21,17 @@ pub(crate) struct Qemu {
     pub(crate) incoming: bool,
 }
 
+impl Qemu {
+    /// How long ago it was started, or `None` if it is gone.
+    pub(crate) fn age(&self) -> Option<Duration> {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
+        // Field 22, in hundredths of a second since the boot. The name in field 2 may contain blanks.
+        let started: u64 = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
+        let uptime = fs::read_to_string("/proc/uptime").ok()?.split_whitespace().next()?.parse().ok()?;
+        Some(Duration::from_secs_f64(uptime).saturating_sub(Duration::from_millis(started * 10)))
+    }
+}
+
 /// What earlier scans have found.
 #[derive(Default)]
 pub(crate) struct Processes {

@@ -4,7 +4,11 @@
 //! scene on which the later ones build. If the previous scene has failed or was not run, the next one gets a new
 //! cluster, on which the earlier steps are replayed first. So each scene can run alone, and a failure blocks only the
 //! scenes that build on it.
+//!
+//! The hosts run Debian 13. A scene that is also played on this machine's own system has a second test for that, named
+//! `own:SUITE/SCENE`.
 
+use crate::expect;
 use anyhow::{Context, Result, bail};
 use libtest_mimic::{Arguments, Trial};
 use std::any::Any;
@@ -13,6 +17,9 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
+
+/// The prefix of the tests whose hosts have this machine's own system.
+const OWN: &str = "own:";
 
 /// Does something on a cluster, and checks what follows.
 pub type Play<S> = fn(&S) -> Result<()>;
@@ -36,11 +43,12 @@ struct Scene<S> {
     check: Check<S>,
     /// Later scenes build on it.
     is_step: bool,
+    also_on_own_system: bool,
 }
 
 /// A cluster between two scenes.
 struct Kept {
-    suite: &'static str,
+    suite: String,
     shared: Box<dyn Any>,
     /// The position after the last scene that was played on it.
     next: usize,
@@ -51,7 +59,7 @@ thread_local! {
     static KEPT: RefCell<Option<Kept>> = const { RefCell::new(None) };
     static RUNNING: RefCell<String> = const { RefCell::new(String::new()) };
     /// The scenes that have begun and not passed.
-    static FAILED: RefCell<BTreeSet<(&'static str, usize)>> = const { RefCell::new(BTreeSet::new()) };
+    static FAILED: RefCell<BTreeSet<(String, usize)>> = const { RefCell::new(BTreeSet::new()) };
 }
 
 impl<S: 'static> Suite<S> {
@@ -82,57 +90,77 @@ impl<S: 'static> Suite<S> {
     /// Adds a scene that no later one needs.
     #[must_use]
     pub fn scene(mut self, name: &'static str, play: Play<S>) -> Self {
-        self.scenes.push(Scene { name, play, check: self.check, is_step: false });
+        self.scenes.push(Scene { name, play, check: self.check, is_step: false, also_on_own_system: false });
         self
     }
 
     /// Adds a scene on which all later ones build.
     #[must_use]
     pub fn step(mut self, name: &'static str, play: Play<S>) -> Self {
-        self.scenes.push(Scene { name, play, check: self.check, is_step: true });
+        self.scenes.push(Scene { name, play, check: self.check, is_step: true, also_on_own_system: false });
         self
     }
 
-    /// One test for each scene.
+    /// Plays the scene that was added last on this machine's own system too.
+    #[must_use]
+    pub fn also_on_own_system(mut self) -> Self {
+        self.scenes.iter_mut().rev().take(1).for_each(|scene| scene.also_on_own_system = true);
+        self
+    }
+
+    /// Plays all scenes so far on this machine's own system too.
+    #[must_use]
+    pub fn all_also_on_own_system(mut self) -> Self {
+        self.scenes.iter_mut().for_each(|scene| scene.also_on_own_system = true);
+        self
+    }
+
+    /// One test for each scene and system.
     #[must_use]
     pub fn tests(self) -> Vec<Trial> {
         let suite = Arc::new(self);
-        let test = |position: usize| {
-            let (name, shared) = (format!("{}/{}", suite.name, suite.scenes[position].name), Arc::clone(&suite));
-            let run = move || Ok(shared.run(position).inspect_err(|error| eprintln!("{error:#}"))?);
+        let test = |prefix: &str, position: usize| {
+            let (title, shared) = (format!("{prefix}{}", suite.name), Arc::clone(&suite));
+            let name = format!("{title}/{}", suite.scenes[position].name);
+            let run = move || Ok(shared.run(&title, position).inspect_err(|error| eprintln!("{error:#}"))?);
             Trial::test(name, run).with_ignored_flag(suite.ignored)
         };
-        (0..suite.scenes.len()).map(test).collect()
+        let all = 0..suite.scenes.len();
+        let own = all.clone().filter(|&position| suite.scenes[position].also_on_own_system);
+        all.map(|position| test("", position)).chain(own.map(|position| test(OWN, position))).collect()
     }
 
-    fn run(&self, position: usize) -> Result<()> {
-        RUNNING.set(format!("{}/{}", self.name, self.scenes[position].name));
+    /// `title` is the name of the suite, with the prefix of the system.
+    fn run(&self, title: &str, position: usize) -> Result<()> {
+        RUNNING.set(format!("{title}/{}", self.scenes[position].name));
         let steps = |from: usize| (from..position).filter(|&earlier| self.scenes[earlier].is_step);
-        if let Some(step) = steps(0).find(|&step| FAILED.with_borrow(|failed| failed.contains(&(self.name, step)))) {
+        if let Some(step) = steps(0).find(|&step| FAILED.with_borrow(|failed| failed.contains(&(title.into(), step)))) {
             bail!("this scene builds on one that has failed: {}", self.scenes[step].name);
         }
-        let kept = KEPT.take().filter(|kept| kept.suite == self.name && kept.next <= position);
+        let kept = KEPT.take().filter(|kept| kept.suite == title && kept.next <= position);
         let (shared, next) = match kept.and_then(|kept| Some((kept.shared.downcast::<S>().ok()?, kept.next))) {
             Some(kept) => kept,
             None => (Box::new((self.boot)().context("the hosts do not boot")?), 0),
         };
-        let ready = if next == 0 { (self.ready)(&shared).context("before the first scene") } else { Ok(()) };
-        if let Err(error) = ready.and_then(|()| steps(next).chain([position]).try_for_each(|at| self.play(&shared, at)))
-        {
+        let prepare = || (self.ready)(&shared).and_then(|()| expect::begin()).context("before the first scene");
+        let ready = if next == 0 { prepare() } else { Ok(()) };
+        let play = |()| steps(next).chain([position]).try_for_each(|at| self.play(title, &shared, at));
+        if let Err(error) = ready.and_then(play) {
             eprintln!("{error:#}");
             // Panic instead of returning the error, because a lab saves its journals when it is dropped during a panic.
             std::panic::resume_unwind(Box::new(format!("{error:#}")));
         }
-        KEPT.set(Some(Kept { suite: self.name, shared, next: position + 1 }));
+        KEPT.set(Some(Kept { suite: title.into(), shared, next: position + 1 }));
         Ok(())
     }
 
-    fn play(&self, shared: &S, position: usize) -> Result<()> {
+    fn play(&self, title: &str, shared: &S, position: usize) -> Result<()> {
         let (scene, start) = (&self.scenes[position], Instant::now());
         eprintln!("── {}", scene.name);
-        FAILED.with_borrow_mut(|failed| failed.insert((self.name, position)));
-        (scene.play)(shared).and_then(|()| (scene.check)(shared, start)).context(scene.name)?;
-        FAILED.with_borrow_mut(|failed| failed.remove(&(self.name, position)));
+        FAILED.with_borrow_mut(|failed| failed.insert((title.into(), position)));
+        let played = (scene.play)(shared).and_then(|()| (scene.check)(shared, start));
+        played.and_then(|()| expect::check()).context(scene.name)?;
+        FAILED.with_borrow_mut(|failed| failed.remove(&(title.into(), position)));
         eprintln!("   scene: {:.2} s", start.elapsed().as_secs_f64());
         Ok(())
     }
@@ -141,6 +169,11 @@ impl<S: 'static> Suite<S> {
 /// The name of the test that runs now; empty outside of a suite.
 pub(crate) fn running() -> String {
     RUNNING.with_borrow(String::clone)
+}
+
+/// Whether new hosts get this machine's own system. They do outside of a suite too, as in the benchmarks.
+pub(crate) fn is_on_own_system() -> bool {
+    RUNNING.with_borrow(|test| test.is_empty() || test.starts_with(OWN))
 }
 
 /// Runs the tests that the command line selects, one after the other. For labs side by side, start the program several
@@ -179,7 +212,8 @@ mod tests {
             .scene("3", |()| note("later "))
             .step("4", |()| note("step-fails! "))
             .scene("5", |()| note("last "));
-        let passes = |&at: &usize| catch_unwind(AssertUnwindSafe(|| suite.run(at))).is_ok_and(|result| result.is_ok());
+        let passes =
+            |&at: &usize| catch_unwind(AssertUnwindSafe(|| suite.run("suite", at))).is_ok_and(|result| result.is_ok());
         (positions.iter().map(passes).collect(), PLAYED.take())
     }
 

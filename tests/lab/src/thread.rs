@@ -124,7 +124,7 @@ fn enter_namespaces() -> Result<i32> {
     // Only empty control groups outlive a killed lab.
     crate::cgroup::sweep()?;
     std::fs::create_dir_all(BASE)?;
-    mount(Some("belay-lab"), BASE, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=3g")).context(step)?;
+    mount(Some("belay-lab"), BASE, Some("tmpfs"), MsFlags::empty(), Some("mode=755,size=8g")).context(step)?;
     // `systemd-nspawn` creates and removes a directory named after the host there, and other labs use the same names.
     let nspawn = "/run/systemd/nspawn";
     std::fs::create_dir_all(nspawn)?;

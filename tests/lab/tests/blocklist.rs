@@ -5,7 +5,7 @@ use belay_lab::ceph::{Ceph, MONITOR};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
 use belay_lab::thread::BASE;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -115,6 +115,7 @@ fn power_loss(site: &Site) -> Result<()> {
 
 /// The host still reaches Ceph, so only the blocklist stops its guest.
 fn cut_off(site: &Site) -> Result<()> {
+    expect::boots(&["rbd1"]);
     let ((first, victim), lab) = (site.prepare_victim()?, &site.cluster.lab);
     let key = site.ceph.admin("ceph auth get-key client.vm")?;
     let write = format!("rados --mon-host {MONITOR} --id vm --key {key} --pool vms put probe /etc/hostname");
@@ -139,7 +140,9 @@ fn refusals(site: &Site) -> Result<()> {
     let weak = format!("action=status login=vm passwd={}", site.ceph.admin("ceph auth get-key client.vm")?);
     // This entry expires after an hour, so it is no proof, and the agent has to replace it.
     site.ceph.admin("ceph osd blocklist add 192.0.2.7")?;
+    site.ceph.admin("ceph osd blocklist range add 198.51.100.0/24")?;
     for (options, status, reason) in [
+        ("action=on addresses=10.77.0.12,198.51.100.7", 1, "ceph osd blocklist range rm 198.51.100.0/24"),
         ("action=status", 0, ""),
         ("action=off addresses=192.0.2.7,2001:db8::7", 0, ""),
         ("action=status", 2, ""),

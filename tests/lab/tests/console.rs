@@ -2,9 +2,8 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use belay_lab::cluster::{install, install_console};
-use belay_lab::disk::System;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Lab, bmc, guest, lab};
+use belay_lab::{Guest, Lab, bmc, expect, guest, lab};
 use libtest_mimic::Trial;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
@@ -16,9 +15,7 @@ pub(crate) fn tests() -> Vec<Trial> {
 }
 
 fn create() -> Result<Lab> {
-    let folder = lab::target().join("fresh/host");
-    ensure!(folder.exists(), "there is no system for the hosts: make deb PROFILE=debug && tests/fresh/host");
-    let lab = Lab::create_with(System::Plain(folder), &["node1", "node2", "node3"])?;
+    let lab = Lab::create_with(crate::new_user::plain_system("host-trixie")?, &["node1", "node2", "node3"])?;
     lab.add_guest(Guest::new("web1"), 1)?;
     lab.add_guest(Guest::new("db1"), 2)?;
     for host in lab.hosts() {
@@ -35,6 +32,7 @@ fn boot(lab: &Lab) -> Result<()> {
 
 /// Runs the script in the lab's network, and carries out what it asks for.
 fn browse(lab: &Lab) -> Result<()> {
+    expect::failovers();
     let mut command = Command::new("node");
     command.arg("tests/cluster.mjs").current_dir(lab::repository().join("console"));
     command.env("SHOTS", lab::target().join("console")).env("GUESTS", guest::SHARED);

@@ -5,7 +5,7 @@ use crate::new_user::{PATIENCE, Session, killed_vm_returns, never_twice, plain_s
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, Lab, guest, lab, until};
+use belay_lab::{Guest, Host, Lab, expect, guest, lab, until};
 use libtest_mimic::Trial;
 use std::fs;
 
@@ -127,6 +127,7 @@ fn remove(user: &Session) -> Result<()> {
     until("the other host knows that this one has left", PATIENCE, has_left)?;
     assert_eq!((user.watch.running("web1").map(|copy| copy.pid), user.lab.fenced()), (Some(before.pid), 0));
     // libvirt must not miss the hook.
+    expect::boots(&["web1"]);
     host.must(&format!("virsh destroy web1 && virsh create {}/web1.xml", guest::SHARED))?;
     ensure!(user.types(host, "~/elsewhere/bin/belay install --remove", &[])?.contains("nothing to remove"));
     Ok(())

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::network::Client;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -69,6 +69,8 @@ fn served(cluster: &Cluster, vm: &str) -> Result<Client> {
 }
 
 fn crash_loop(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&["web1"]);
+    expect::alarms(&["vm-keeps-crashing"]);
     let (host, client, start) = (cluster.host_of("web1")?, served(cluster, "web1")?, Instant::now());
     for count in 1..=5 {
         host.must("kill -KILL $(cat /run/libvirt/qemu/web1.pid)")?;
@@ -98,6 +100,7 @@ fn status_program(cluster: &Cluster) -> Result<()> {
 }
 
 fn hung_guest(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&["db1"]);
     let (host, client) = (cluster.host_of("db1")?, served(cluster, "db1")?);
     // The host has to hear two heartbeats first, and asks for one at least in each hang_timeout.
     let mut beats = std::collections::BTreeSet::new();
@@ -120,6 +123,7 @@ fn hung_guest(cluster: &Cluster) -> Result<()> {
 
 /// The migration begins before the hang is known.
 fn hung_qemu(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&["web1"]);
     let (host, client, start) = (cluster.host_of("web1")?, served(cluster, "web1")?, Instant::now());
     host.must("kill -STOP $(cat /run/libvirt/qemu/web1.pid)")?;
     host.run(&format!("belay maintenance {} --wait 1", host.name))?;

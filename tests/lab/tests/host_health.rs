@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::network::{Client, Uplink};
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -109,6 +109,7 @@ fn a_vm_leaves(cluster: &Cluster, fault: Uplink) -> Result<()> {
 }
 
 fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["definition-differs"]);
     let (host, client) = (cluster.host_of(VM)?, served(cluster)?);
     let network = "<network><name>lan</name><forward mode='bridge'/><bridge name='br0'/></network>";
     for host in cluster.lab.hosts() {
@@ -136,6 +137,7 @@ fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_vm_needs_its_unit(cluster: &Cluster) -> Result<()> {
+    expect::boots(&["plain"]);
     let host = other(cluster, cluster.host_of("plain")?);
     host.must("clusvcadm -d vm:plain")?;
     cluster.configure(host, r#"s/<vm name="plain"/& requires_units="gfs-lock.service"/"#)?;

@@ -5,7 +5,7 @@ use crate::planned::checks::doctor_finds;
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::{Cluster, package_files};
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -140,6 +140,7 @@ fn needrestart(cluster: &Cluster) -> Result<()> {
 
 /// The hosts have no watchdog device.
 fn blacklist(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["failover-at-risk"]);
     let host = cluster.host("h2")?;
     host.must("mkdir -p /usr/lib/modprobe.d && echo blacklist softdog >/usr/lib/modprobe.d/blacklist_linux.conf")?;
     doctor_finds(host, "that it does not matter without watchdogs", |said| !said.contains("blacklisted"))?;

@@ -4,7 +4,7 @@
 use anyhow::{Context, Result, bail, ensure};
 use belay_lab::command::Output;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, Lab, Watch, guest, lab, until};
+use belay_lab::{Guest, Host, Lab, Watch, expect, guest, lab, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -62,6 +62,7 @@ fn fence(from: &Host, number: usize, action: &str) -> Result<Output> {
 
 /// What all tests rely on: the end of each lab reports such faults.
 fn notices_wrong_disks(lab: &Lab, watch: &Watch) -> Result<()> {
+    expect::boots(&["twin1"]);
     lab.add_guest(Guest::new("twin1"), 2)?;
     let [first, second, ..] = lab.hosts() else { bail!("this needs two hosts") };
     let (create, image) = (format!("virsh -q create {0}/twin1.xml", guest::SHARED), format!("{}/twin1", guest::SHARED));

@@ -5,7 +5,7 @@ use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::network::{BRIDGE, Client, GATEWAY, UPLINK, Uplink};
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, Lab, until};
+use belay_lab::{Guest, Host, Lab, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -34,6 +34,7 @@ fn boot() -> Result<Cluster> {
 }
 
 fn play(cluster: &Cluster, guest: Guest) -> Result<()> {
+    expect::boots(&[VM]);
     let (lab, first, second) = (&cluster.lab, cluster.host("h1")?, cluster.host("h2")?);
     lab.add_guest(guest.networked(), 1)?;
     let client = Client::start(lab, VM)?;

@@ -30,8 +30,10 @@ mod real_servers;
 mod release;
 mod services;
 mod standstill;
+mod stories;
 mod two_hosts;
 mod vanished_target;
+mod virt_install;
 mod watchdog;
 mod witness;
 
@@ -51,6 +53,8 @@ fn main() -> ExitCode {
         ansible::tests(),
         host_health::tests(),
         definitions::tests(),
+        virt_install::tests(),
+        stories::tests(),
         console::tests(),
         real_cluster::tests(),
         new_user::tests(),

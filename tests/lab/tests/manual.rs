@@ -6,7 +6,7 @@
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, lab, until};
+use belay_lab::{Guest, Host, expect, lab, until};
 use libtest_mimic::Trial;
 use std::fs;
 use std::time::Duration;
@@ -46,6 +46,7 @@ fn examples(cluster: &Cluster) -> Result<()> {
     session.run("belay vm add db1 --yes")?;
     session.run("belay maintenance node2 --reason 'new memory'")?;
     session.run("belay maintenance node2 --off --wait 30m")?;
+    expect::boots(&["web2"]);
     session.run("belay fence test node3 --yes")?;
     cluster.settled(&hosts, PATIENCE)?;
     session.run("belay status")?;

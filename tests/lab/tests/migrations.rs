@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use serde_json::Value;
 use std::time::Duration;
@@ -26,6 +26,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("an unmanaged VM counts, and is reached and protected from another host", unmanaged)
         .scene("a migration is retried if the target is just removing its old definition", target_undefines)
         .scene("a busy guest is watched, cancelled, and migrates over a slow link", busy_guest)
+        .all_also_on_own_system()
         .tests()
 }
 
@@ -114,6 +115,7 @@ END"#,
 
 /// corosync shares the link. The kernel does not show its speed here, so `migration_bandwidth` is 70 % of it.
 fn busy_guest(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["guest-paused"]);
     let source = cluster.host_of("busy")?;
     let target = &cluster.lab.hosts()[(source.number + 1) % 3];
     let term =

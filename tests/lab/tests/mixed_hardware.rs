@@ -76,8 +76,8 @@ fn cpus(cluster: &Cluster) -> Result<()> {
     says(host, "belay vm baseline fast", 0, &["has this CPU already"])?;
     says(host, "belay restart fast", 0, &[])?;
     comes_to_say(host, "belay migrate fast --to h3", "it runs on h3")?;
-    let cpu = cluster.host("h3")?.must("virsh dumpxml fast --xpath //cpu")?;
-    ensure!(cpu.contains(r#"policy="require" name="avx""#), "the baseline has lost a common feature: {cpu}");
+    let ask = "virsh qemu-monitor-command fast --hmp 'qom-get /machine/unattached/device[0] avx'";
+    ensure!(cluster.host("h3")?.must(ask)?.trim() == "true", "the baseline has lost a common feature");
     remove(host, "fast")
 }
 
@@ -136,11 +136,7 @@ fn long_reboot(cluster: &Cluster) -> Result<()> {
     cluster.configure(host, r#"s|shutdown_timeout="300"||"#)?;
     says(host, "! belay doctor | grep 'a reboot allows'", 0, &[])?;
 
-    // With parallel connections, QEMU sends about 5 MiB/s in spite of a lower limit. So the link must really be slow.
-    host.must(
-        "tc qdisc add dev host0 root handle 1: htb && tc class add dev host0 parent 1: classid 1:1 htb rate 8mbit && \
-         tc filter add dev host0 parent 1: protocol ip u32 match ip dport 49152 0xffc0 flowid 1:1",
-    )?;
+    host.slow_down_migrations()?;
     host.must("systemctl reboot")?;
     comes_to_say(other, "belay status", "while its migrations make progress")?;
     let has_left = || {

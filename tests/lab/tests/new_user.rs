@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use belay_lab::cluster::install;
 use belay_lab::disk::{System, put};
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, Lab, Watch, bmc, guest, lab, until};
+use belay_lab::{Guest, Host, Lab, Watch, bmc, expect, guest, lab, until};
 use libtest_mimic::Trial;
 use std::cell::{Cell, RefCell};
 use std::path::Path;
@@ -17,22 +17,25 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
 const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let debian_12 = first_days("new_user", || Session::begin("host"))
-        .scene("two hosts with a tie-breaker renew their secrets, and a third one joins and leaves", with_tie_breaker);
+    let debian_13 = first_days("new_user", || Session::begin("host-trixie"))
+        .scene("two hosts with a tie-breaker renew their secrets, and a third one joins and leaves", with_tie_breaker)
+        .scene("corosync starts with the shortest token", |user| shortest_token(&user.lab));
     let first_vm = Suite::new("first_vm", || on_this_system(&["node1", "node2"]))
         .after_each(|user, _| never_twice(user))
-        .scene("three commands protect a VM", |user| three_commands(user).and_then(|()| killed_vm_returns(user)));
-    let broken_join = Suite::new("broken_join", || Session::begin("host"))
+        .scene("three commands protect a VM", |user| three_commands(user).and_then(|()| killed_vm_returns(user)))
+        .also_on_own_system();
+    let broken_join = Suite::new("broken_join", || Session::begin("host-trixie"))
         .scene("a join that broke can be repeated, and no host is switched off", repeats_join);
     // `make distributions` makes the systems of these two.
-    let debian_13 = first_days("distributions/debian_13", || Session::begin("host-trixie"))
+    let debian_12 = first_days("distributions/debian_12", || Session::begin("host-bookworm"))
         .ignored()
-        .scene("libvirtd is restarted, a VM is killed, and a host shuts down", |user| daily_work(&user.lab, "libvirtd"))
-        .scene("corosync starts with the shortest token", |user| shortest_token(&user.lab));
+        .scene("libvirtd is restarted, a VM is killed, and a host shuts down", |user| {
+            daily_work(&user.lab, "libvirtd")
+        });
     let modular = first_days("distributions/modular_libvirt", without_libvirtd)
         .ignored()
         .scene("virtqemud is restarted, a VM is killed, and a host shuts down", modular_work);
-    [debian_12, first_vm, broken_join, debian_13, modular].into_iter().flat_map(Suite::tests).collect()
+    [debian_13, first_vm, broken_join, debian_12, modular].into_iter().flat_map(Suite::tests).collect()
 }
 
 fn first_days(name: &'static str, boot: fn() -> Result<Session>) -> Suite<Session> {
@@ -59,7 +62,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    fn begin(system: &str) -> Result<Self> {
+    pub(crate) fn begin(system: &str) -> Result<Self> {
         Self::boot(installed(system)?)
     }
 
@@ -200,6 +203,7 @@ fn modular_work(user: &Session) -> Result<()> {
 
 /// What depends on the name or the version of libvirt's daemon.
 fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
+    expect::crashes(&["web1"]);
     let watch = Watch::start(lab)?;
     let (before, _) = until("web1 runs", PATIENCE, || watch.running("web1"))?;
     let host = lab.host(&before.host)?;
@@ -288,10 +292,19 @@ pub(crate) fn never_twice(user: &Session) -> Result<()> {
 }
 
 pub(crate) fn three_commands(user: &Session) -> Result<()> {
-    let (first, others) = user.lab.hosts().split_first().context("the lab has no hosts")?;
+    let first = user.lab.host("node1")?;
     first.must(&format!("virsh -q define {0}/web1.xml && virsh -q start web1", guest::SHARED))?;
     let began = Instant::now();
+    form_cluster(user)?;
+    user.types(first, &from_readme("belay vm add ")?, &["y"])?;
+    eprintln!("   the user typed {} lines in {:.0} s of waiting", user.lines.get(), began.elapsed().as_secs_f64());
+    eprintln!("{}", first.must("cat /root/screen; clustat")?);
+    until("web1 runs", PATIENCE, || user.watch.running("web1")).map(drop)
+}
 
+/// Runs `belay init` on the first host, and `belay join` on the others, as the README says.
+pub(crate) fn form_cluster(user: &Session) -> Result<()> {
+    let (first, others) = user.lab.hosts().split_first().context("the lab has no hosts")?;
     // This command stays on the screen of the first host, and shows the codes.
     let typed = [&["office".to_owned()][..], &answers(first)].concat();
     user.lines.set(1 + typed.len());
@@ -302,15 +315,12 @@ pub(crate) fn three_commands(user: &Session) -> Result<()> {
         "systemd-run --quiet --property=StandardInput=file:/root/typed \
         --property=StandardOutput=file:/root/screen --property=StandardError=inherit {init}"
     ))?;
-    others.iter().try_for_each(|host| joins(host, first, user))?;
-    user.types(first, &from_readme("belay vm add ")?, &["y"])?;
-    eprintln!("   the user typed {} lines in {:.0} s of waiting", user.lines.get(), began.elapsed().as_secs_f64());
-    eprintln!("{}", first.must("cat /root/screen; clustat")?);
-    until("web1 runs", PATIENCE, || user.watch.running("web1")).map(drop)
+    others.iter().try_for_each(|host| joins(host, first, user))
 }
 
 /// Shows that the VM is protected: libvirt refuses a second copy, and Belay restarts the first one.
 pub(crate) fn killed_vm_returns(user: &Session) -> Result<()> {
+    expect::crashes(&["web1"]);
     let (first, second) = (user.lab.host("node1")?, user.lab.host("node2")?);
     until("node2 knows web1", PATIENCE, || second.must("test -e /run/belay/vms/web1").ok())?;
     let copy = second.run(&format!("virsh create {}/web1.xml", guest::SHARED))?;

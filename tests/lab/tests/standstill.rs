@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ fn ready(cluster: &Cluster) -> Result<()> {
 
 /// Starts a VM again where it runs, with a changed definition. The command `meanwhile` runs while the VM does not.
 fn change<'a>(cluster: &'a Cluster, vm: &str, edit: &str, meanwhile: &str) -> Result<&'a Host> {
+    expect::boots(&[vm]);
     let host = cluster.host_of(vm)?;
     must(host, &format!("clusvcadm -d vm:{vm}"))?;
     let boots = cluster.lab.boots(vm)?;
@@ -74,6 +75,7 @@ fn a_sleeping_guest_is_shown_and_shuts_down(cluster: &Cluster) -> Result<()> {
 }
 
 fn a_panicked_guest_is_restarted(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&["panic1"]);
     let edit = "s|<on_crash>destroy|<on_crash>preserve|; s|<memballoon|<panic model='isa'/><memballoon|";
     let host = change(cluster, "panic1", edit, "true")?;
     let boots = cluster.lab.boots("panic1")?;

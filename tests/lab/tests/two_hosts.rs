@@ -8,7 +8,7 @@ use belay_lab::bmc::BmcFault;
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, device, until};
+use belay_lab::{Guest, Host, device, expect, until};
 use libtest_mimic::Trial;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -40,6 +40,7 @@ fn hosts(cluster: &Cluster) -> Result<[&Host; 3]> {
 }
 
 fn one_is_removed(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["authkey-missing"]);
     let [first, second, third] = hosts(cluster)?;
     let all: Vec<&Host> = cluster.lab.hosts().iter().collect();
     cluster.settled(&all, PATIENCE)?;
@@ -59,6 +60,7 @@ fn one_is_removed(cluster: &Cluster) -> Result<()> {
 fn move_all_to_second(cluster: &Cluster) -> Result<()> {
     let [first, second, _] = hosts(cluster)?;
     for vm in cluster.vms() {
+        expect::boots(&[vm]);
         first.must(&format!("belay relocate vm:{vm} --to h2"))?;
     }
     cluster.settled(&[first, second], PATIENCE).map(drop)
@@ -80,6 +82,7 @@ fn delayed_agent(cluster: &Cluster) -> Result<()> {
 
 /// The second host has its store on the lab's block device, whose writes hang with the storage of that host.
 fn hanging_store(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&["web1"]);
     let [first, second, _] = hosts(cluster)?;
     let (file, disk) = (format!("{SHARED}/{}", device::FILE), device::PATH);
     first.must(&format!("truncate --size=64M {file} && mkfs.ext4 -q {file}"))?;
@@ -228,6 +231,7 @@ fn held_up(cluster: &Cluster) -> Result<()> {
 ///
 /// `device` gives its first votes before corosync has noticed the cut. Corosync then calls both hosts quorate for 5 s.
 fn separated<'a>(cluster: &'a Cluster, first: &'a Host, second: &'a Host, device: Option<&Host>) -> Result<&'a Host> {
+    expect::failovers();
     let cut = Instant::now();
     first.must("ip route add blackhole 10.77.0.12/32")?;
     let _ = second.run("ip route add blackhole 10.77.0.11/32");

@@ -5,6 +5,7 @@
 //! (see [`crate::admission`]).
 
 use crate::machine::Privilege;
+use crate::plan::LAB_ON_OWN_SYSTEM;
 
 /// Tests that are selected together, and that have the same prerequisites.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,21 +35,14 @@ const fn with_hosts(name: &'static str, prerequisites: Names, tests: Names) -> G
 /// What `cargo test` runs.
 pub const CARGO: Group = Group { reads_documents: true, ..unprivileged("cargo", &[], &["proto/examples in comments"]) };
 
-/// The scenes that test Belay's core functions on real hosts.
+/// The scenes that test Belay's core functions on real hosts, which have this machine's own system.
 const MAIN_SCENES: Group = with_hosts(
     "main-scenes",
     &["lab"],
     &[
-        "lab/first_vm/three commands protect a VM",
-        "lab/real_cluster/the cluster forms",
-        "lab/real_cluster/a QEMU process is killed",
-        "lab/real_cluster/belayd is killed; systemd restarts it",
-        "lab/real_cluster/a VM migrates while it runs",
-        "lab/real_cluster/a host loses power; it is fenced",
-        "lab/real_cluster/a host loses its link",
-        "lab/real_cluster/a host loses power and its BMC is silent",
-        "lab/real_cluster/all hosts lose power",
-        "lab/services/the host loses power",
+        "lab/own:first_vm/",
+        "lab/own:real_cluster/",
+        "lab/own:services/",
         // Unlike the older stores, these name fence devices with addresses, so their daemons run in a network
         // namespace.
         "faults/faults/stores::the_stores_of_the_release_0_",
@@ -66,8 +60,20 @@ const OTHER_LINTS: Group = unprivileged("other-lints", &["lints"], &["lints/", "
 /// The optimised simulator.
 pub const SIMULATOR: Group = unprivileged("simulator", &[], &["sim/", "engine/"]);
 
-/// The scenes that use libvirt's own tools, on hosts with a newer libvirt than Debian 12's. Each CI run includes them.
-const DEBIAN_13: Group = with_hosts("debian-13", &["tools"], &["lab/debian_13/"]);
+/// The scenes that use libvirt's own tools, whose behaviour differs most between its versions. Each CI run includes
+/// them.
+const LIBVIRT_TOOLS: Group = with_hosts(
+    "libvirt-tools",
+    &["tools"],
+    &[
+        "lab/guide/",
+        "lab/virt_install/",
+        "lab/real_guests/",
+        "lab/definitions/",
+        "lab/migrations/",
+        "lab/ordinary_days/",
+    ],
+);
 
 /// The remaining tests, in pieces of similar cost. Each CI run includes one of them.
 const ROTATING: &[Group] = &[
@@ -81,15 +87,15 @@ const ROTATING: &[Group] = &[
         )
     },
     with_hosts("fencing", &["tools"], &["lab/fencing/", "lab/watchdog/", "lab/dead_bmc/", "lab/witness/"]),
-    with_hosts("membership", &["tools", "qdevice"], &["lab/two_hosts/", "lab/hosts/", "lab/real_cluster/"]),
-    with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/migrations/", "lab/vanished_target/"]),
-    with_hosts("tie-breaker", &["tools"], &["lab/tie_breaker", "engine/unit/node::replica::claim::"]),
     with_hosts(
-        "guests",
-        &["tools"],
-        &["lab/real_guests/", "lab/linux_guests/", "lab/definitions/", "lab/mixed_hardware/"],
+        "membership",
+        &["tools", "qdevice"],
+        &["lab/two_hosts/", "lab/hosts/", "lab/ipv6/", "lab/real_cluster/"],
     ),
-    with_hosts("ordinary-days", &["tools"], &["lab/ordinary_days/", "lab/host_settings/"]),
+    with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/vanished_target/"]),
+    with_hosts("tie-breaker", &["tools"], &["lab/tie_breaker", "engine/unit/node::replica::claim::"]),
+    with_hosts("guests", &["tools"], &["lab/linux_guests/", "lab/mixed_hardware/", "lab/host_settings/"]),
+    with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
     with_hosts("health", &["tools"], &["lab/host_health/", "lab/hangs/", "lab/standstill/", "lab/lab_network/"]),
     with_hosts("services", &["tools"], &["lab/services/", "lab/patch/", "packaging/"]),
@@ -110,6 +116,7 @@ const ROTATING: &[Group] = &[
             "set-up",
             &["tools", "browser", "ansible", "servers"],
             &[
+                "lab/first_vm/",
                 "lab/new_user/",
                 "lab/broken_join/",
                 "lab/real_servers",
@@ -144,7 +151,7 @@ const STAY_IGNORED: &[&str] = &[
 
 /// All groups, in the order in which a test's name is matched against them.
 pub fn all() -> impl Iterator<Item = &'static Group> {
-    TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &DEBIAN_13]).chain(ROTATING).chain([&SIMULATOR])
+    TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &LIBVIRT_TOOLS]).chain(ROTATING).chain([&SIMULATOR])
 }
 
 /// The groups that CI runs for a commit, or `None` if `hash` is not a hash.
@@ -153,7 +160,7 @@ pub fn all() -> impl Iterator<Item = &'static Group> {
 #[must_use]
 pub fn of_commit(hash: &str) -> Option<Vec<&'static Group>> {
     let piece = usize::from_str_radix(hash.get(..7)?, 16).ok()? % ROTATING.len();
-    Some(TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &DEBIAN_13, &SIMULATOR, &ROTATING[piece]]).collect())
+    Some(TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &LIBVIRT_TOOLS, &SIMULATOR, &ROTATING[piece]]).collect())
 }
 
 /// The group of a test that `cargo test` does not run, and the prefix by which the group lists it.

@@ -8,6 +8,8 @@ use std::path::Path;
 
 /// The prefix of the scenes of the lab.
 pub const LAB: &str = "lab/";
+/// The prefix of those whose hosts have this machine's own system instead of Debian 13.
+pub const LAB_ON_OWN_SYSTEM: &str = "lab/own:";
 
 /// The build of Belay's programs and of the lab.
 pub const PROGRAMS: &str = "build/programs";
@@ -38,8 +40,9 @@ const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
 /// The builds that tests need besides their own, by the prefix of the test's name.
 const NEEDS: &[(&str, &[&str])] = &[
     ("lab/changes/belayd is upgraded", &[NEXT]),
-    ("lab/debian_13/", &[DEBIAN_13]),
     ("lab/linux_guests/", &[LINUX_GUEST]),
+    ("lab/virt_install/", &[LINUX_GUEST]),
+    ("lab/own:virt_install/", &[LINUX_GUEST]),
     ("lab/patch/", &[LINUX_GUEST]),
     ("lab/upgrade", &[RELEASE]),
     ("lab/upgrade/", &[LINUX_GUEST]),
@@ -120,9 +123,9 @@ pub fn jobs(folder: &Path, targets: &[Target]) -> Vec<Job> {
         build(CONSOLE_PACKAGE, Lane::First, &[PACKAGES, CONSOLE], "make --silent deb-console PROFILE=debug"),
         build(RELEASE_SOURCES, Lane::Cargo, &[PROGRAMS], "tests/release/build sources"),
         tests(TESTS, Lane::Cargo, &[PROGRAMS], &format!("test --no-run {WORKSPACE}")),
-        build(LINUX_GUEST, Lane::Build, &[], "tests/lab/linux/make"),
         build(DEBIAN_13, Lane::Build, &[], "tests/lab/system trixie"),
-        build(PLAIN_DEBIAN, Lane::Build, &[PACKAGES], "tests/fresh/host"),
+        build(LINUX_GUEST, Lane::Build, &[], "tests/lab/linux/make"),
+        build(PLAIN_DEBIAN, Lane::Build, &[PACKAGES], "tests/fresh/host trixie"),
         build(RELEASE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build packages"),
         build(RELEASED_ENGINE, Lane::Build, &[RELEASE_SOURCES], "tests/release/build replay"),
         // Compiling the optimised engine is a single task of several minutes. At the lowest priority it would be left
@@ -194,5 +197,7 @@ pub fn lane(name: &str) -> Lane {
 /// The builds that a test needs besides that of its program.
 pub fn needs(name: &str) -> impl Iterator<Item = &'static str> {
     let listed = NEEDS.iter().filter(move |(prefix, _)| name.starts_with(prefix)).flat_map(|(_, builds)| *builds);
-    listed.copied().chain((lane(name) == Lane::Lab).then_some(PACKAGES))
+    let is_scene = lane(name) == Lane::Lab;
+    let system = (is_scene && !name.starts_with(LAB_ON_OWN_SYSTEM)).then_some(DEBIAN_13);
+    listed.copied().chain(is_scene.then_some(PACKAGES)).chain(system)
 }

@@ -86,6 +86,8 @@ fn parse_line(line: &str) -> Option<(&str, [&str; 2])> {
 /// Reads the files themselves, because a source tree from a tarball has no git to ask.
 fn hash_sources(root: &Path) -> Result<[String; 2]> {
     let [mut code, mut documents] = [DefaultHasher::new(), DefaultHasher::new()];
+    // A scene that has passed on another Debian release says nothing about the usual one.
+    std::env::var_os("BELAY_LAB_SYSTEM").hash(&mut code);
     let mut paths = vec![root.to_owned()];
     while let Some(path) = paths.pop() {
         let metadata = fs::symlink_metadata(&path)?;

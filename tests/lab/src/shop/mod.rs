@@ -9,6 +9,7 @@ mod protocols;
 pub use client::{Client, Program};
 pub use holders::{Holders, Thing};
 
+use crate::disk::System;
 use crate::thread::BASE;
 use crate::{Host, Lab, command, device, disk};
 use anyhow::{Context, Result};
@@ -54,9 +55,10 @@ pub fn ocf(attributes: &str, parameters: &[(&str, String)], more: &str) -> Strin
 /// # Errors
 /// When a program is missing or fails.
 pub fn prepare(lab: &Lab) -> Result<()> {
-    let mut script = Command::new("sh");
-    script.args(["-e", "-c", MAKE_FILE_SYSTEM]).current_dir("/").env("programs", postgres_programs()?);
-    script.env("file", format!("{BASE}/shared/{}", device::FILE)).env("folder", format!("{BASE}/data"));
+    let mut script = Command::new("unshare");
+    script.args(["--mount", "sh", "-e", "-c", MAKE_FILE_SYSTEM]).current_dir("/").env("programs", postgres_programs()?);
+    let first = lab.hosts().first().context("the lab has no hosts")?;
+    script.env("file", format!("{BASE}/shared/{}", device::FILE)).env("root", format!("{BASE}/{}/root", first.name));
     lab.thread().ask(move |_| command::must(&mut script, Duration::from_secs(300)))?;
     lab.hosts().iter().try_for_each(|host| {
         lab.with_disk(&host.name, |root| {
@@ -67,12 +69,15 @@ pub fn prepare(lab: &Lab) -> Result<()> {
 }
 
 /// nginx never calls `fsync`. With `chattr +SD`, the kernel writes its files and their names before nginx answers.
+///
+/// The files are made with the users and the PostgreSQL of a host's system.
 const MAKE_FILE_SYSTEM: &str = r#"
 truncate --size=256M "$file"
 mkfs.ext4 -q -b 4096 -N 65536 -E lazy_itable_init=0 "$file"
-mkdir "$folder"
-mount -o loop "$file" "$folder"
-cd "$folder"
+mount -o loop "$file" "$root/mnt"
+mount --rbind /dev "$root/dev"
+chroot "$root" sh -e <<'END'
+cd /mnt
 install -d -o www-data www incoming
 chattr +SD www incoming
 install -d -o postgres -m 700 db
@@ -82,19 +87,21 @@ echo 'host all all 10.77.0.0/24 trust' >>db/pg_hba.conf
 printf '%s\n' "listen_addresses = '*'" 'shared_buffers = 16MB' 'max_wal_size = 16MB' 'min_wal_size = 4MB' \
     'recovery_init_sync_method = syncfs' >>db/postgresql.conf
 echo 'create table writes (number bigint)' | as_postgres "$programs/postgres" --single -D db postgres
-cd /
-umount "$folder"
+END
+umount "$root/mnt"
 "#;
 
 const NGINX: &str = "user www-data;\npid /run/nginx.pid;\nerror_log stderr;\nevents {}\n\
     http {\n  access_log off;\n  client_body_temp_path @DATA@/incoming;\n  \
     server {\n    listen 80;\n    root @DATA@/www;\n    dav_methods PUT;\n  }\n}\n";
 
-/// The directory with PostgreSQL's programs. Debian has one for each version.
+/// The directory with PostgreSQL's programs on the hosts. Debian has one for each version.
 fn postgres_programs() -> Result<String> {
-    let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
-    let newest = versions.map(|version| version.path().join("bin")).filter(|it| it.join("initdb").exists()).max();
-    Ok(newest.context("the lab needs the package postgresql (`make test` installs it)")?.display().to_string())
+    let (System::Configured(system) | System::Plain(system)) = System::usual()?;
+    let versions = std::fs::read_dir(system.join("usr/lib/postgresql")).into_iter().flatten().flatten();
+    let newest = versions.filter(|it| it.path().join("bin/initdb").exists()).map(|it| it.file_name()).max();
+    let newest = newest.context("the lab needs the package postgresql (`make test` installs it)")?;
+    Ok(format!("/usr/lib/postgresql/{}/bin", newest.display()))
 }
 
 impl Program {

@@ -5,7 +5,7 @@ mod site;
 use anyhow::{Result, ensure};
 use belay_lab::host::COMMAND_LIMIT;
 use belay_lab::suite::Suite;
-use belay_lab::until;
+use belay_lab::{expect, until};
 use libtest_mimic::Trial;
 use site::{Site, no_secret};
 
@@ -120,6 +120,7 @@ fn fourth_host(site: &Site) -> Result<()> {
 }
 
 fn failover(site: &Site) -> Result<()> {
+    expect::failovers();
     let host = site.lab.host(&until("web1 runs", COMMAND_LIMIT, || site.watch.running("web1"))?.0.host)?;
     host.freeze(true)?;
     until("web1 runs elsewhere", COMMAND_LIMIT, || site.watch.running("web1").filter(|copy| copy.host != host.name))?;

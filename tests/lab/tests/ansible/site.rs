@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::{make_packages, pass_boot_id};
-use belay_lab::disk::{self, System, put};
+use belay_lab::disk::{self, put};
 use belay_lab::host::COMMAND_LIMIT;
 use belay_lab::{Guest, Lab, Watch, bmc, command, guest, lab};
 use std::cell::Cell;
@@ -57,7 +57,7 @@ impl Run {
 
 impl Site {
     pub(super) fn boot() -> Result<Self> {
-        let system = System::Plain(lab::target().join("fresh/host"));
+        let system = crate::new_user::plain_system("host-trixie")?;
         let lab = Lab::create_with(system, &["node1", "node2", "node3", "node4"])?;
         lab.add_guest(Guest::new("web1"), 1)?;
         lab.add_guest(Guest::new("db1"), 2)?;

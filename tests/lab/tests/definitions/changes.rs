@@ -3,6 +3,7 @@
 use super::{Vm, hosts, lacks, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::expect;
 use std::time::Instant;
 
 const SET_ASIDE: &str = "vm:web1 starts without a change";
@@ -31,6 +32,7 @@ pub(super) fn survive(cluster: &Cluster) -> Result<()> {
 
     first.must(&format!("{attach}2"))?;
     shows(second, "belay status", "aa:00:02")?;
+    expect::crashes(&["web1"]);
     vm.boots_after_command(first, "kill -KILL $(cat /run/libvirt/qemu/web1.pid)")?;
     shows(second, "belay status", SET_ASIDE)?;
     second.must("belay vm revert web1")?;
@@ -52,6 +54,7 @@ pub(super) fn survive(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn revert_and_rename(cluster: &Cluster) -> Result<()> {
+    expect::boots(&["old1"]);
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "old1", 2)?);
     first.must("virsh define /srv/vm/old1.xml && virsh snapshot-create-as old1 off")?;
     vm.add(first, "recovery=relocate guest_shutdown=stop")?;

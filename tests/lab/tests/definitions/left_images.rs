@@ -4,7 +4,7 @@
 use super::{PATIENCE, Vm, hosts, lacks, said, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 
 pub(super) fn commit_while_cut_off(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "cut1", 9)?);
@@ -79,6 +79,7 @@ pub(super) fn moved_disk(cluster: &Cluster) -> Result<()> {
     host.must(&move_disk("new", "stale"))?;
     shows(second, "belay status", "move1.stale")?;
     refused(second, "belay restart vm:move1", &both)?;
+    expect::crashes(&["move1"]);
     let host = vm.boots_after_command(host, "kill -KILL $(cat /run/libvirt/qemu/move1.pid)")?;
     shows(host, "virsh domblklist move1", "move1.new")?;
     refused(second, "belay vm adopt move1", &["has been started from /srv/vm/move1.new", "--force"])?;

@@ -9,7 +9,8 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::network::Client;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, Lab, until};
+use belay_lab::virt_install::Chipset;
+use belay_lab::{Guest, Host, Lab, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("adopting a change does not undo a newer version", left_images::newer_version)
         .scene("a failover does not boot an image that was left on a cut-off host", left_images::commit_while_cut_off)
         .scene("a change with virsh survives restarts and a failover", changes::survive)
+        .all_also_on_own_system()
         .tests()
 }
 
@@ -42,8 +44,15 @@ struct Vm<'a> {
 }
 
 impl<'a> Vm<'a> {
-    /// Writes its disk and its definition to `/srv/vm`.
+    /// Writes its disk to `/srv/vm`, and the definition that `virt-install` makes.
     fn new(cluster: &'a Cluster, name: &'static str, number: usize) -> Result<Self> {
+        let vm = Self::hand_written(cluster, name, number)?;
+        cluster.host("h1")?.rewrite_with_virt_install(Guest::new(name).networked(), Chipset::I440fx)?;
+        Ok(vm)
+    }
+
+    /// The same with a minimal definition.
+    fn hand_written(cluster: &'a Cluster, name: &'static str, number: usize) -> Result<Self> {
         cluster.lab.add_guest(Guest::new(name).networked(), number)?;
         Ok(Self { cluster, name, client: Client::start(&cluster.lab, name)? })
     }
@@ -71,6 +80,7 @@ impl<'a> Vm<'a> {
 
     /// Waits for the boot that follows `cause`, and returns its host.
     fn boots_after<T>(&self, what: &str, cause: impl FnOnce() -> Result<T>) -> Result<&'a Host> {
+        expect::boots(&[self.name]);
         let (boots, start) = (self.cluster.lab.boots(self.name)?, Instant::now());
         cause()?;
         until(&format!("a boot after {what}"), PATIENCE, || {

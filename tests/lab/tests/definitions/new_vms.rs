@@ -3,6 +3,7 @@
 use super::{Vm, hosts, lacks, said, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::expect;
 
 pub(super) fn virt_install(cluster: &Cluster) -> Result<()> {
     let [first, ..] = hosts(cluster)?;
@@ -13,7 +14,7 @@ pub(super) fn virt_install(cluster: &Cluster) -> Result<()> {
         (4, "installed1", "--cdrom /var/tmp/installer.iso"),
     ];
     for (number, name, way) in ways {
-        let vm = Vm::new(cluster, name, number)?;
+        let vm = Vm::hand_written(cluster, name, number)?;
         first.must(&format!(
             "virt-install --name {name} --memory 64 --osinfo detect=off,name=generic --virt-type qemu {way} --noautoconsole \
              --graphics none --controller usb,model=none --memballoon virtio --disk /srv/vm/{name}.qcow2,bus=virtio \
@@ -23,6 +24,7 @@ pub(super) fn virt_install(cluster: &Cluster) -> Result<()> {
         first.must(&format!("belay vm add {name} --yes"))?;
         vm.serves()?;
         shows(first, &format!("virsh domblklist {name}"), ".iso")?;
+        expect::crashes(&[name]);
         // In its first run, a reboot ends QEMU.
         let host =
             vm.boots_after_command(first, &format!("virsh send-key {name} KEY_LEFTCTRL KEY_LEFTALT KEY_DELETE"))?;
@@ -34,7 +36,7 @@ pub(super) fn virt_install(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
-    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "open1", 5)?);
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::hand_written(cluster, "open1", 5)?);
     let interface = r#"<interface type="bridge"><source bridge="br0"/><model type="e1000"/></interface>"#;
     first.must(&format!("sed -i '/<uuid>/d; s|</devices>|{interface}&|' /srv/vm/open1.xml"))?;
     first.must("belay vm add open1 path=/srv/vm autostart=0 --yes && belay enable vm:open1 --to h1")?;
@@ -46,6 +48,7 @@ pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
 
     second.must("virsh setmaxmem open1 64M --config")?;
     shows(first, "belay status", "its XML file lacks the change")?;
+    expect::crashes(&["open1"]);
     vm.boots_after_command(second, "virsh destroy open1")?;
     shows(first, "belay status", "vm:open1 starts without a change")?;
     shows(first, "belay vm diff open1", "64 MiB of memory instead of 32")?;

@@ -4,6 +4,7 @@
 use super::{Vm, hosts, lacks, said, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
+use belay_lab::expect;
 
 pub(super) fn copied_definition(cluster: &Cluster) -> Result<()> {
     let [first, second, _] = hosts(cluster)?;
@@ -44,6 +45,7 @@ pub(super) fn copied_definition(cluster: &Cluster) -> Result<()> {
 
     original.remove(first)?;
     set_disk("link")?;
+    expect::boots(&["db1"]);
     first.must("virsh start db1")?;
     shows(second, "belay vm define db2 /srv/vm/db2.xml --dry-run", "by the unprotected VM db1 on h1")?;
     refused("belay enable vm:db2 --to h2", "the unprotected VM db1 on h1")?;

@@ -10,7 +10,7 @@ use belay_lab::ceph::Ceph;
 use belay_lab::cluster::Cluster;
 use belay_lab::iscsi::Iscsi;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -83,11 +83,13 @@ impl Site {
     }
 
     fn kill(&self, vm: &str) -> Result<()> {
+        expect::crashes(&[vm]);
         Ok(kill(Pid::from_raw(self.cluster.watch.running(vm).context("no QEMU")?.pid), Signal::SIGKILL)?)
     }
 
     /// Does something, and waits until the guest has booted again and has written to its disk.
     fn writes_again(&self, vm: &str, after: impl FnOnce() -> Result<()>) -> Result<()> {
+        expect::boots(&[vm]);
         let (boots, began) = (self.cluster.lab.boots(vm)?, Instant::now());
         after()?;
         until(&format!("{vm} writes again"), PATIENCE, || self.cluster.lab.writes_after(vm, boots).then_some(()))?;

@@ -3,7 +3,7 @@
 use super::{PATIENCE, Site, says};
 use anyhow::{Result, ensure};
 use belay_lab::ceph::{MONITOR, OSD_PORTS};
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::time::{Duration, Instant};
 
 fn set_storage_timeout(site: &Site, timeout: &str) -> Result<()> {
@@ -16,6 +16,7 @@ fn set_storage_timeout(site: &Site, timeout: &str) -> Result<()> {
 pub(super) fn for_all_hosts(site: &Site) -> Result<()> {
     let (host, witness) = site.hosts_around("rbd1")?;
     set_storage_timeout(site, "10s")?;
+    expect::boots(&["lun1"]);
     host.must(&format!("belay relocate vm:lun1 --to {}", host.name))?;
     site.settled()?;
     let (processes, fenced, began) = (site.cluster.processes()?, site.cluster.fenced(), Instant::now());
@@ -96,6 +97,7 @@ pub(super) fn of_a_full_pool(site: &Site) -> Result<()> {
 /// The monitor still answers that host. At first the host has the folder of that only monitor, so Ceph says that it is
 /// needed.
 pub(super) fn on_one_host(site: &Site) -> Result<()> {
+    expect::failovers();
     // The working guests migrate away before the host is fenced.
     ["file1", "lun1"].iter().for_each(|vm| site.cluster.watch.migrating(vm));
     let (host, witness) = site.hosts_around("rbd1")?;

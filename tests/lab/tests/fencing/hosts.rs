@@ -4,7 +4,7 @@ use super::{PATIENCE, bring_back, causes, run_elsewhere, settled, vms_of};
 use anyhow::{Context, Result, ensure};
 use belay_lab::bmc::BmcFault;
 use belay_lab::cluster::Cluster;
-use belay_lab::until;
+use belay_lab::{expect, until};
 use std::time::Instant;
 
 pub(crate) fn two_at_once(cluster: &Cluster) -> Result<()> {
@@ -109,6 +109,7 @@ pub(crate) fn confirmed_while_running(cluster: &Cluster) -> Result<()> {
 
 /// The host does not come back, so this is the last scene.
 pub(crate) fn removed_when_dead(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["corosync-conf-differs"]);
     let (host, witness) = (cluster.host("h5")?, cluster.host("h1")?);
     let vms = vms_of(cluster, &[host])?;
     host.silence_bmc(true)?;

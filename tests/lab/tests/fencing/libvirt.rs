@@ -3,7 +3,7 @@
 use super::{PATIENCE, bring_back, causes, run_elsewhere, shorten, vms_of};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::until;
+use belay_lab::{expect, until};
 use std::time::Instant;
 
 const MAIN_PID: &str = "systemctl show --value --property=MainPID libvirtd";
@@ -36,6 +36,7 @@ pub(crate) fn stays_dead(cluster: &Cluster) -> Result<()> {
         format!(r#"case "$1 $2" in web*prepare) rm -f "$0"; kill -STOP {} ;; esac"#, host.must(MAIN_PID)?.trim());
     host.must(&format!("printf '%s\\n' '#!/bin/sh' '{hook}' | install /dev/stdin /etc/libvirt/hooks/qemu.d/hang"))?;
     host.must("systemctl mask --runtime libvirtd.service")?;
+    expect::crashes(&vms);
     let dies = Instant::now();
     let kill = "kill -KILL $(awk 1 /run/libvirt/qemu/web*.pid)";
     causes(witness, "h3 gives up, and has to be fenced", || host.must(kill).map(drop))?;

@@ -10,7 +10,7 @@ mod storage;
 use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::{Duration, Instant};
 
@@ -58,6 +58,7 @@ fn vms_of(cluster: &Cluster, hosts: &[&Host]) -> Result<Vec<String>> {
     for host in hosts {
         if cluster.watch.on(&host.name).is_empty() {
             let vm = &cluster.vms()[host.number];
+            expect::boots(&[vm]);
             // A host that has just returned may not be ready.
             let order = format!("belay relocate vm:{vm} --to {}", host.name);
             until(&order, PATIENCE, || host.run(&order).ok().filter(belay_lab::command::Output::ok))?;
@@ -70,6 +71,7 @@ fn vms_of(cluster: &Cluster, hosts: &[&Host]) -> Result<Vec<String>> {
 
 /// Waits until the VMs run on other hosts than these.
 fn run_elsewhere(cluster: &Cluster, vms: &[String], lost: &[&Host], since: Instant) -> Result<()> {
+    expect::failovers();
     let elsewhere = |vm: &String| {
         let copy = cluster.watch.running(vm)?;
         (!lost.iter().any(|host| host.name == copy.host)).then_some(copy.first)

@@ -3,7 +3,7 @@
 use super::{PATIENCE, Site, VM, says};
 use anyhow::Result;
 use belay_lab::guest::SHARED;
-use belay_lab::until;
+use belay_lab::{expect, until};
 
 /// Runs commands on the host of the VM. The guests must write again after each one.
 fn run_each(site: &Site, commands: &[&str]) -> Result<()> {
@@ -61,6 +61,7 @@ pub(super) fn hot_plug(site: &Site) -> Result<()> {
 
 /// As in a reboot, the guest boots again in the same process. It then reads back what it wrote in all earlier scenes.
 pub(super) fn reset(site: &Site) -> Result<()> {
+    expect::boots(&[VM]);
     let boots = site.cluster.lab.boots(VM)?;
     site.hosts()?.0.must(&format!("virsh reset {VM}"))?;
     until("the guest boots", PATIENCE, || site.cluster.lab.writes_after(VM, boots).then_some(())).map(drop)

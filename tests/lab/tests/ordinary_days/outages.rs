@@ -3,7 +3,7 @@
 use super::{PATIENCE, Site, TIMEOUT, VM, alarm_clears, says};
 use anyhow::{Result, bail, ensure};
 use belay_lab::guest::SHARED;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -82,6 +82,7 @@ pub(super) fn hanging_iso(site: &Site) -> Result<()> {
 /// The counterpart of the hanging ISO: a VM is down, so its host is fenced, but only after the working guests have
 /// left.
 pub(super) fn hanging_disk(site: &Site) -> Result<()> {
+    expect::failovers();
     let (cluster, (witness, host)) = (&site.cluster, site.hosts()?);
     mount_share(site, "disks")?;
     witness.must(&format!("virsh blockcopy {VM} vda /mnt/disks/{VM}.qcow2 --transient-job --wait --pivot"))?;

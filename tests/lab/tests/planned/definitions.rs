@@ -4,12 +4,13 @@
 use super::{PATIENCE, settled};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use std::time::Instant;
 
 const VM: &str = "lib1";
 
 pub(crate) fn add_and_change(cluster: &Cluster) -> Result<()> {
+    expect::boots(&[VM]);
     let before = cluster.processes()?;
     let [first, second, ..] = cluster.lab.hosts() else { anyhow::bail!("this needs two hosts") };
     cluster.lab.add_guest(Guest::new(VM), 8)?;

@@ -4,12 +4,13 @@ use super::checks::doctor_finds;
 use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 
 const VM: &str = "hand1";
 const LINK: &str = "/etc/libvirt/hooks/qemu.d/belay";
 
 pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     let [first, second, ..] = cluster.lab.hosts() else { anyhow::bail!("this needs two hosts") };
     let (start, create) = (format!("virsh start {VM}"), format!("virsh create /srv/vm/{VM}.xml"));
     add(cluster, first)?;

@@ -4,7 +4,7 @@
 use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use belay_proto::ServiceName;
 use belay_proto::text::word;
 
@@ -28,6 +28,7 @@ pub(crate) fn any_name(cluster: &Cluster) -> Result<()> {
 }
 
 fn lives_as_others(cluster: &Cluster, name: &str, files: &str) -> Result<()> {
+    expect::crashes(&[name, files]);
     let [first, second, ..] = cluster.lab.hosts() else { anyhow::bail!("this needs two hosts") };
     let (typed, plain) = (word(name), ServiceName::vm(name)?.plain());
     let definition = format!("/srv/vm/{files}.xml");

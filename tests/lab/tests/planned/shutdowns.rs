@@ -4,7 +4,7 @@ use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::time::{Duration, Instant};
 
 const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
@@ -20,13 +20,15 @@ pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
     let deaf = &cluster.host_of("deaf1")?.name;
     let is_apart = |vm: &&str| cluster.host_of(vm).is_ok_and(|host| host.name != *deaf);
     let vm = ["web1", "web2"].into_iter().find(is_apart).context("all guests run beside deaf1")?;
+    expect::boots(&[vm]);
     let (host, before) = (cluster.host_of(vm)?, cluster.lab.shutdowns(vm)?);
     cluster.configure(host, r#"s/<rm>/&<placement shutdown_timeout="16"\/>/"#)?;
     // A guest that still boots would lose the key.
     let written = || host.counter(&format!("{SHARED}/{vm}.qcow2")).ok();
     let first = written();
     until("the guest runs", PATIENCE, || written().filter(|now| Some(*now) != first))?;
-    host.must(&format!("virsh send-key {vm} KEY_B && virsh migrate-setspeed {vm} 1"))?;
+    host.must(&format!("virsh send-key {vm} KEY_B"))?;
+    host.slow_down_migrations()?;
     with_vms_that_leave_and_return(cluster, vm, reboots)?;
     ensure!(cluster.lab.shutdowns(vm)? == before + 1, "{vm} was not shut down");
     cluster.configure(host, r#"s/<placement shutdown_timeout="16"\/>//"#)
@@ -87,6 +89,7 @@ fn goes_off(host: &Host) -> Result<()> {
 }
 
 fn power_returns(cluster: &Cluster) -> Result<()> {
+    expect::boots(cluster.vms());
     // VMs return to a host that boots later than the others.
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
     cluster.lab.power_on()?;
@@ -99,6 +102,7 @@ fn with_vms_that_leave_and_return(
     shut_down: impl FnOnce(&Host) -> Result<()>,
 ) -> Result<()> {
     let host = cluster.host_of(of_vm)?;
+    expect::boots(&["batch1"]);
     let places = places(cluster)?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
     let start = Instant::now();

@@ -4,7 +4,7 @@ use super::PATIENCE;
 use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::time::Instant;
@@ -148,6 +148,7 @@ fn comes_back(host: &Host, before: i32) -> Result<()> {
 }
 
 fn kill_and_wait(cluster: &Cluster, vm: &str) -> Result<()> {
+    expect::crashes(&[vm]);
     let before = cluster.watch.running(vm).with_context(|| format!("{vm} does not run"))?;
     let boots = cluster.lab.boots(vm)?;
     let start = Instant::now();

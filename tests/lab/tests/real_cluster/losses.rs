@@ -4,7 +4,7 @@ use super::PATIENCE;
 use super::narration::{seconds, took};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::time::Instant;
 
 /// The guide's test of a node, with one command.
@@ -67,6 +67,7 @@ pub(crate) fn power_cut(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn cut_link(cluster: &Cluster) -> Result<()> {
+    expect::failovers();
     let victim = cluster.host("h3")?;
     let (survivors, its_vms, boots) = before(cluster, victim)?;
     let cut = Instant::now();

@@ -22,13 +22,17 @@ pub(crate) fn tests() -> Vec<Trial> {
     Suite::new("real_cluster", boot)
         .after_each(|cluster, _| check(cluster))
         .step("the cluster forms and starts its VMs, the same on every host", forming)
+        .also_on_own_system()
         .scene("the journal carries fields to search by", journal)
         .scene("what belayd starts is restricted by its unit", confinement::restricted_unit)
         .scene("a QEMU process is killed and the VM is back in its place", faults::killed_guest)
+        .also_on_own_system()
         .scene("belayd is killed; systemd restarts it and no VM notices", faults::killed_daemon)
+        .also_on_own_system()
         .scene("the libvirt agent is killed; no VM notices, and a death after it is still seen", faults::killed_agent)
         .scene("libvirtd is restarted; no VM notices, and a death after it is still seen", faults::restarted_libvirtd)
         .scene("a VM migrates while it runs", faults::live_migration)
+        .also_on_own_system()
         .scene(
             "belayd is killed at either end of a migration; the guest lives on",
             faults::killed_daemon_during_migration,
@@ -37,9 +41,13 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("belayd is frozen; its watchdog restarts it and no VM notices", faults::frozen_daemon)
         .scene("the fencing of a host is tested; its VMs leave first, and return", losses::test_of_fencing)
         .scene("a host loses power; it is fenced and its VMs run elsewhere", losses::power_cut)
+        .also_on_own_system()
         .scene("a host loses its link with its VMs running; it is fenced before they start elsewhere", losses::cut_link)
+        .also_on_own_system()
         .scene("a host loses power and its BMC is silent; its VMs wait for the proof", losses::silent_bmc)
+        .also_on_own_system()
         .scene("all hosts lose power and come back", losses::outage)
+        .also_on_own_system()
         .tests()
 }
 

@@ -4,13 +4,14 @@ use super::{PATIENCE, add, migrate, remove, settled, writes};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use std::time::Instant;
 
 const VM: &str = "snap1";
 
 /// [`Cluster::play`] finds out whether the guest has booted from a disk that lacks some of its writes.
 pub(crate) fn follow_snapshots(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     add(cluster, Guest::new(VM))?;
     let lost = snapshot(cluster, "first")?;
     lost.power_cut()?;

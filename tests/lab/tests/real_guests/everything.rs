@@ -6,7 +6,7 @@ use super::{PATIENCE, migrate, remove, settled, total_loss, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
@@ -15,6 +15,7 @@ const VM: &str = "real1";
 const SNAPSHOTS: [&str; 2] = ["monday", "tuesday"];
 
 pub(crate) fn happens(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     let first = &cluster.lab.hosts()[0];
     cluster.lab.add_guest(Guest::linux(VM), 90)?;
     first.must(&format!("virsh define {SHARED}/{VM}.xml && virsh start {VM}"))?;

@@ -5,7 +5,7 @@ use super::{PATIENCE, remove, settled, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use serde_json::Value;
 
 const VM: &str = "ended1";
@@ -47,6 +47,7 @@ const ENABLE_AGAIN: &str = "enable_again() {
 }";
 
 pub(crate) fn have_their_reasons(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     let first = &cluster.lab.hosts()[0];
     install(cluster, first)?;
     for exit in EXITS {

@@ -4,13 +4,14 @@
 use super::{PATIENCE, add, remove, settled, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 
 const VM: &str = "linux2";
 
 /// At each boot, the guest says what is in its TPM and its UEFI variables. [`Cluster::check_guests`] compares that with
 /// the boots before.
 pub(crate) fn follow(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     add(cluster, Guest::linux(VM))?;
     let first = cluster.host_of(VM)?;
     first.must(&format!("virsh checkpoint-create-as {VM} monday"))?;

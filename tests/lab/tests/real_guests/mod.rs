@@ -9,8 +9,8 @@ mod virsh;
 
 use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
-use belay_lab::disk::System;
 use belay_lab::suite::Suite;
+use belay_lab::virt_install::Chipset;
 use belay_lab::{Guest, Host, until};
 use libtest_mimic::Trial;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,11 +20,15 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(400);
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let small = suite("real_guests", || boot(System::usual()?))
+    let small = suite("real_guests")
         .scene("a guest keeps what it wrote to its snapshots", disks::follow_snapshots)
-        .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints);
-    let debian_13 = suite("debian_13", || boot(System::debian("trixie")?));
-    let linux = suite("linux_guests", || boot(System::usual()?))
+        .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints)
+        .scene("only a guest that was killed counts as crashed, whatever ends its QEMU", exits::have_their_reasons)
+        .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
+        .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
+        .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu)
+        .all_also_on_own_system();
+    let linux = suite("linux_guests")
         .scene(
             "the TPM, the UEFI variables and the checkpoints of a Linux guest follow it to each host",
             local_state::follow,
@@ -33,25 +37,11 @@ pub(crate) fn tests() -> Vec<Trial> {
             "a Linux guest with snapshots survives a migration, a kill, a reboot, a power cut and a total loss",
             everything::happens,
         );
-    [linux, with_virsh(small), with_virsh(debian_13)].into_iter().flat_map(Suite::tests).collect()
+    [linux, small].into_iter().flat_map(Suite::tests).collect()
 }
 
-/// Adds the scenes that use libvirt's own tools. They run on two systems, because libvirt's versions report the same
-/// operation with different events.
-fn with_virsh(suite: Suite<Cluster>) -> Suite<Cluster> {
-    suite
-        .scene("only a guest that was killed counts as crashed, whatever ends its QEMU", exits::have_their_reasons)
-        .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
-        .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
-        .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu)
-}
-
-fn boot(system: System) -> Result<Cluster> {
-    let hosts = ["h1", "h2", "h3"].map(|name| (name, "off"));
-    Cluster::boot_on(system, "debug", &hosts, &[Guest::new("count1")], |_| Ok(()))
-}
-
-fn suite(name: &'static str, boot: fn() -> Result<Cluster>) -> Suite<Cluster> {
+fn suite(name: &'static str) -> Suite<Cluster> {
+    let boot = || Cluster::boot(&["h1", "h2", "h3"].map(|name| (name, "off")), &[Guest::new("count1")]);
     Suite::new(name, boot).ready(settled).after_each(|cluster, _| cluster.check_guests())
 }
 
@@ -68,6 +58,9 @@ fn settled(cluster: &Cluster) -> Result<()> {
 fn add(cluster: &Cluster, guest: Guest) -> Result<()> {
     static ADDED: AtomicUsize = AtomicUsize::new(100);
     cluster.lab.add_guest(guest, ADDED.fetch_add(1, Ordering::Relaxed))?;
+    if !guest.linux {
+        cluster.lab.hosts()[0].rewrite_with_virt_install(guest, Chipset::Q35)?;
+    }
     let (name, folder) = (guest.name, belay_lab::guest::SHARED);
     cluster.lab.hosts()[0]
         .must(&format!("belay vm add {name} path={folder} migration_uri=qemu+tcp://%s/system --yes"))?;
@@ -83,9 +76,7 @@ fn remove(cluster: &Cluster, vm: &str) -> Result<()> {
 
 /// Waits until the disk of a guest has acknowledged two more writes.
 fn writes(cluster: &Cluster, vm: &str) -> Result<()> {
-    let written = || cluster.lab.history(vm).ok()?.last().map(|boot| boot.counter + boot.writes);
-    let before = written().unwrap_or(0);
-    until(&format!("{vm} writes to its disk"), PATIENCE, || written().filter(|&now| now > before + 1)).map(drop)
+    cluster.lab.wait_for_writes(vm, PATIENCE)
 }
 
 /// Migrates a VM, and returns the host where it runs now.

@@ -4,7 +4,7 @@ use super::{PATIENCE, settled};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::{Cluster, configuration};
 use belay_lab::guest::SHARED;
-use belay_lab::{Host, disk, until};
+use belay_lab::{Host, disk, expect, until};
 use std::fs;
 
 const LOST: [&str; 6] = [
@@ -18,6 +18,7 @@ const LOST: [&str; 6] = [
 
 /// `is_back` waits for the guests that ran. `count1` is disabled meanwhile.
 pub(super) fn and_restore(cluster: &Cluster, is_back: impl FnOnce() -> Result<()>) -> Result<()> {
+    expect::boots(&["count1"]);
     let (lab, first) = (&cluster.lab, &cluster.lab.hosts()[0]);
     ensure!(first.run_within("belay disable count1", PATIENCE)?.ok(), "count1 cannot be disabled");
     let boots = lab.boots("count1")?;

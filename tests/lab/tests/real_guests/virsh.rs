@@ -4,7 +4,7 @@
 use super::{PATIENCE, add, remove, settled, writes};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use std::time::Duration;
 
 const VM: &str = "moved1";
@@ -131,6 +131,7 @@ pub(crate) fn loses_virsh(cluster: &Cluster) -> Result<()> {
 }
 
 pub(crate) fn loses_qemu(cluster: &Cluster) -> Result<()> {
+    expect::crashes(&[VM]);
     add(cluster, Guest::new(VM))?;
     let kill = format!("kill -KILL $(cat /run/libvirt/qemu/{VM}.pid)");
     for options in ["--live", ""] {

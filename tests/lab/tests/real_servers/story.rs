@@ -6,7 +6,7 @@ use crate::mixed_hardware::CPU_OF_HOST;
 use crate::new_user::{PATIENCE, Session, code, from_readme, unconfigured};
 use anyhow::{Context, Result, ensure};
 use belay_lab::disk::{self, enable, put};
-use belay_lab::{Host, bmc, guest, lab, until};
+use belay_lab::{Host, bmc, expect, guest, lab, until};
 use std::time::Duration;
 
 /// The zone of the hosts' network card. It is not the default zone, in which a rule would have no effect.
@@ -138,6 +138,7 @@ pub(super) fn patch(site: &Site) -> Result<()> {
 }
 
 pub(super) fn lose_host(site: &Site) -> Result<()> {
+    expect::failovers();
     let Session { lab, watch, .. } = &site.user;
     let lost = lab.host(&until("web1 runs", PATIENCE, || watch.running("web1"))?.0.host)?;
     let devices = lost.must("belay fence-device list")?;

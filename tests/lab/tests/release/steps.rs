@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::{Cluster, package_files};
 use belay_lab::guest::SHARED;
 use belay_lab::shop::{ADDRESS, Thing};
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use belay_proto::Protocol;
 use serde_json::Value;
 
@@ -82,6 +82,7 @@ fn events(host: &Host) -> Result<Vec<Value>> {
 /// Each host takes requests, and starts, stops, sends and receives a VM, and runs the service. The other VMs stay as
 /// the release left them.
 pub(crate) fn all_works(cluster: &Cluster) -> Result<()> {
+    expect::boots(&[KEPT]);
     settled(cluster)?;
     let (hosts, fenced) = (cluster.lab.hosts(), cluster.fenced());
     let next = |vm| cluster.host_of(vm).map(|host| hosts[(host.number + 1) % hosts.len()].name.as_str());

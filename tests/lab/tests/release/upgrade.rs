@@ -9,7 +9,7 @@ use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::shop::{ADDRESS, Holders, Thing};
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, released, until};
+use belay_lab::{Guest, expect, released, until};
 use belay_proto::{Protocol, Software};
 use libtest_mimic::Trial;
 use nix::sys::signal::{Signal, kill};
@@ -116,7 +116,9 @@ fn local_state(cluster: &Cluster) -> Result<()> {
     let second_copy = other.run_within(&format!("virsh create {SHARED}/{killed}.xml"), PATIENCE)?;
     ensure!(second_copy.stderr.contains("belay migrate"), "libvirt's hook does not protect it: {second_copy:?}");
 
+    expect::crashes(&[killed]);
     kill(Pid::from_raw(cluster.watch.running(killed).context("it does not run")?.pid), Signal::SIGKILL)?;
+    expect::boots(&[moved]);
     must(other, &format!("belay relocate vm:{moved} --to {}", other.name))?;
     for vm in LINUX {
         until(&format!("{vm} boots again"), PATIENCE, || cluster.lab.boots(vm).ok().filter(|&boots| boots > 1))?;

@@ -2,6 +2,7 @@
 
 use super::stage::{DEPENDANT, SHOP, Stage, clears, must, refused, wait};
 use anyhow::{Result, ensure};
+use belay_lab::expect;
 use belay_lab::shop::{ADDRESS, Program};
 
 pub(crate) fn show_and_move(stage: &Stage) -> Result<()> {
@@ -23,6 +24,7 @@ pub(crate) fn show_and_move(stage: &Stage) -> Result<()> {
 }
 
 pub(crate) fn freeze_and_stop(stage: &Stage) -> Result<()> {
+    expect::boots(&[DEPENDANT]);
     let (host, before) = (stage.owner()?, stage.pids()?);
     must(host, &format!("clusvcadm -Z {SHOP}"))?;
     Program::Nginx.kill(host)?;

@@ -2,9 +2,9 @@
 
 use super::stage::{BYSTANDER, DEPENDANT, PATIENCE, SHOP, Stage, must, wait};
 use anyhow::{Result, ensure};
-use belay_lab::Host;
 use belay_lab::guest::SHARED;
 use belay_lab::shop::DATA;
+use belay_lab::{Host, expect};
 
 pub(crate) fn power_cut(stage: &Stage) -> Result<()> {
     let (host, crashes) = (stage.owner()?, crashes(stage)?);
@@ -20,6 +20,7 @@ pub(crate) fn power_cut(stage: &Stage) -> Result<()> {
 
 /// The host still reaches the device, and has it mounted until it is fenced or has stopped the service.
 pub(crate) fn cut_cable(stage: &Stage) -> Result<()> {
+    expect::failovers();
     let host = stage.owner()?;
     let fenced = stage.fenced(host);
     host.cut_link()?;

@@ -41,6 +41,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a start fails", starts::fails)
         .scene("the device is mounted by hand", starts::mounted_by_hand)
         .scene("the host loses power", hosts::power_cut)
+        .also_on_own_system()
         .scene("the host's cable is cut", hosts::cut_cable)
         .scene("the interface goes down during the stop of an <ip>", stops::interface_down)
         .scene("the interface goes down during the stop of IPaddr2", stops::interface_down_with_ipaddr2)

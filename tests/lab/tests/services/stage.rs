@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::shop::{self, Client, Holders, Program, Thing};
-use belay_lab::{Guest, Host, Lab, device, disk, until};
+use belay_lab::{Guest, Host, Lab, device, disk, expect, until};
 use serde_json::Value;
 use std::fs;
 use std::net::Ipv4Addr;
@@ -58,6 +58,7 @@ impl Stage {
 
     /// Two hosts that had written to the file system at the same time would have damaged it.
     pub(crate) fn ends_well(&self) -> Result<()> {
+        expect::boots(&[DEPENDANT]);
         let host = self.owner()?;
         let writes = self.client.check(host)?;
         must(host, &format!("clusvcadm -d {SHOP} && e2fsck -f -n {}", device::PATH))?;

@@ -1,12 +1,13 @@
 //! Starts that cannot succeed.
 
-use super::stage::{SHOP, Stage, clears, must, raises, refused};
+use super::stage::{DEPENDANT, SHOP, Stage, clears, must, raises, refused};
 use anyhow::{Result, ensure};
-use belay_lab::device;
 use belay_lab::guest::SHARED;
+use belay_lab::{device, expect};
 
 /// The last resource fails on each host, after all others have started.
 pub(crate) fn fails(stage: &Stage) -> Result<()> {
+    expect::boots(&[DEPENDANT]);
     let host = stage.owner()?;
     must(host, &format!("clusvcadm -d {SHOP} && touch {SHARED}/start-fails"))?;
     stage.comes_to(host, SHOP, "disabled")?;
@@ -19,6 +20,7 @@ pub(crate) fn fails(stage: &Stage) -> Result<()> {
 
 /// The mount is on another host than the start, and in another folder.
 pub(crate) fn mounted_by_hand(stage: &Stage) -> Result<()> {
+    expect::boots(&[DEPENDANT]);
     let host = stage.owner()?;
     let other = stage.next(host);
     must(host, &format!("clusvcadm -s {SHOP}"))?;

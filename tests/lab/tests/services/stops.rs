@@ -3,8 +3,8 @@
 use super::hosts::boots;
 use super::stage::{BYSTANDER, FRONT, GATE, PATIENCE, SHOP, Stage, alarm, must, raises, wait};
 use anyhow::{Result, ensure};
-use belay_lab::Host;
 use belay_lab::shop::{self, DATA, Thing};
+use belay_lab::{Host, expect};
 
 /// It stops before the address that contains it, and takes the interface down.
 const UNPLUG: &str = r#"<script name="front-gate" file="/usr/local/bin/front-gate"/>"#;
@@ -28,6 +28,7 @@ pub(crate) fn interface_down_with_ipaddr2(stage: &Stage) -> Result<()> {
 
 /// Relocates a second service, on a host without the first one.
 fn move_while_unplugged(stage: &Stage, address: &str) -> Result<()> {
+    expect::failovers();
     let (to, lab) = (stage.owner()?, &stage.cluster.lab);
     let from = stage.next(to);
     for host in [from, to] {

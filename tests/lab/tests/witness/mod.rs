@@ -10,7 +10,7 @@ pub(crate) mod tie_breaker;
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, device, until};
+use belay_lab::{Guest, Host, device, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -71,6 +71,7 @@ fn settled(cluster: &Cluster) -> Result<()> {
 fn guest_on(cluster: &Cluster, host: &Host) -> Result<String> {
     let vm = cluster.vms()[host.number].clone();
     if cluster.host_of(&vm)?.name != host.name {
+        expect::boots(&[&vm]);
         let order = format!("belay relocate vm:{vm} --to {}", host.name);
         until(&order, PATIENCE, || host.must(&order).ok())?;
         settled(cluster)?;
@@ -91,6 +92,8 @@ fn refuses(host: &Host, command: &str, text: &str) -> Result<()> {
 }
 
 fn runs_elsewhere(cluster: &Cluster, vm: &str, lost: &Host) -> Result<()> {
+    expect::failovers();
+    expect::boots(&[vm]);
     until("the guest runs elsewhere", PATIENCE, || cluster.watch.running(vm).filter(|copy| copy.host != lost.name))
         .map(drop)
 }

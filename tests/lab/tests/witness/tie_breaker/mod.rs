@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Host, released};
+use belay_lab::{Host, expect, released};
 use libtest_mimic::Trial;
 use serde_json::Value;
 
@@ -81,6 +81,7 @@ fn is_off(host: &Host) -> bool {
 
 /// Separates the first half of the hosts from the second one. All still reach the fence devices and the storage.
 fn separate(cluster: &Cluster) -> Result<()> {
+    expect::failovers();
     let all = cluster.lab.hosts();
     let is_first = |host: &Host| host.number < all.len() / 2;
     all.iter().try_for_each(|host| {

@@ -5,7 +5,7 @@ use crate::witness::{EVENTS, PATIENCE, bring_back, refuses, runs_elsewhere, show
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::time::Duration;
 
 const REFUSED: &str = "the witness shows that h1 went on alone";
@@ -45,6 +45,7 @@ pub(super) fn waits(cluster: &Cluster) -> Result<()> {
     runs_elsewhere(cluster, "web2", second)?;
     ensure!(cluster.watch.running("web1").is_none(), "the command was lost");
     shows(first, EVENTS, "quorate with h1 and the witness's vote")?;
+    expect::boots(&["web1"]);
     first.must("belay enable vm:web1")?;
     bring_back(cluster, second)
 }
