@@ -17,6 +17,7 @@ mod migration;
 mod needs;
 mod part;
 mod pool;
+mod portable;
 mod replaced_image;
 mod signs;
 mod values;
@@ -42,6 +43,7 @@ pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
 pub use pool::Pool;
+pub use portable::{portable, portable_running, without_implicit_watchdog};
 pub use replaced_image::{ReplacedImage, replaced_image};
 pub use signs::SignsOfLife;
 pub use values::objections;
@@ -275,22 +277,6 @@ pub fn with_accepted_firmware(running: &str) -> Option<String> {
     let os = child(document.root_element(), "os").filter(|os| os.attribute("firmware").is_none())?;
     child(os, "firmware")?;
     Some(replaced(running, [(os.range(), text_without(running, os, |node| node.has_tag_name("firmware"))?)]))
-}
-
-/// The form of a persistent definition that may leave its host, given libvirt's XML without and with `MIGRATABLE`.
-///
-/// The `plain` form can have what only this version of libvirt accepts, such as the watchdog that is part of each q35
-/// machine. The `migratable` form omits that. But it also omits `firmware='efi'`, so it is unfit if libvirt has found no
-/// files for that firmware: the VM would get a BIOS.
-#[must_use]
-pub fn portable(plain: String, migratable: Option<String>) -> String {
-    let names_firmware = |xml: &str| {
-        let Ok(document) = parse_xml(xml) else { return false };
-        let os = child(document.root_element(), "os");
-        let has_loader = |os| child(os, "loader").is_some_and(|loader| !text(loader).is_empty());
-        os.is_some_and(|os| os.attribute("firmware") == Some("efi") || has_loader(os))
-    };
-    migratable.filter(|migratable| names_firmware(migratable) || !names_firmware(&plain)).unwrap_or(plain)
 }
 
 /// The definition with another name. `None` if it has none.

@@ -1,7 +1,7 @@
 //! Tests of the reader of libvirt definitions.
 
 use belay_config::definition::{
-    DefinitionError, Disk, Interface, Secret, Source, Tpm, VmDefinition, portable, with_accepted_firmware,
+    DefinitionError, Disk, Interface, Secret, Source, Tpm, VmDefinition, with_accepted_firmware,
     without_devices_of_host,
 };
 use belay_proto::Size;
@@ -170,14 +170,4 @@ fn what_libvirt_refuses_of_its_own_text_is_left_out() {
     let chosen = xml("<os firmware='efi'><type>hvm</type><firmware/></os>");
     assert_eq!(with_accepted_firmware(&chosen), None);
     assert_eq!(with_accepted_firmware("<domain/>"), None);
-}
-
-#[test]
-fn the_portable_form_is_the_migratable_one_unless_that_has_lost_the_firmware() {
-    let domain = |os: &str| format!("<domain><name>a</name>{os}</domain>");
-    let is_migratable = |plain, migratable| portable(domain(plain), Some(domain(migratable))) == domain(migratable);
-    assert!(is_migratable("<os/><watchdog model='itco'/>", "<os/>"));
-    assert!(is_migratable("<os firmware='efi'><loader>/x</loader></os>", "<os><loader>/x</loader></os>"));
-    assert!(!is_migratable("<os firmware='efi'><loader secure='yes'/></os>", "<os><loader secure='yes'/></os>"));
-    assert_eq!(portable(domain("<os/>"), None), domain("<os/>"));
 }

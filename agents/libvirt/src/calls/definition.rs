@@ -5,7 +5,7 @@ use super::faults::{failed, refused, unless_missing};
 use super::{claims, disks, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::native;
-use belay_config::definition::{VmDefinition, portable, with_accepted_firmware};
+use belay_config::definition::{VmDefinition, portable, portable_running};
 use belay_proto::DefinitionText;
 use belay_proto::agent::{Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -67,7 +67,7 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
     let running = domain.is_active()?.then(|| domain.xml_desc(live)).transpose()?;
     Ok(DomainDefinition {
         persistent: persistent.then(|| for_next_start(domain)).transpose()?.map(DefinitionText::from),
-        running: running.map(|text| with_accepted_firmware(&text).unwrap_or(text).into()),
+        running: running.map(|text| portable_running(text).into()),
         // Some drivers support neither managed save nor snapshots.
         saved: persistent && domain.has_managed_save(0).unwrap_or(false),
         snapshots: if persistent { domain.num_snapshots(0).unwrap_or(0) } else { 0 },
@@ -82,8 +82,13 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
 /// The definition with which a domain would start next, in the form that an older libvirt on another host accepts.
 pub(super) fn for_next_start(domain: &Domain) -> Result<String, Error> {
     let flags = virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE;
-    // For the migratable form, libvirt parses the definition again, which can fail, for example without the emulator.
-    Ok(portable(domain.xml_desc(flags)?, domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_MIGRATABLE).ok()))
+    // For the migratable form, libvirt parses the definition again, which can fail, for example without the emulator. A
+    // passing error must not change the form, because that would look like an edit. A lost connection fails the second call.
+    let migratable = match domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_MIGRATABLE) {
+        Err(error) if error.code() == ErrorNumber::OperationTimeout.into() => return Err(error),
+        other => other.ok(),
+    };
+    Ok(portable(domain.xml_desc(flags)?, migratable))
 }
 
 pub(super) fn define(context: &Context, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {

@@ -10,6 +10,7 @@ use super::faults::failed;
 use crate::dispatcher::OpenCall;
 use crate::local_state::metadata::{Differences, Metadata};
 use crate::native;
+use belay_config::definition::without_implicit_watchdog;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::local_state::{LocalStateItem, Part};
 use std::collections::BTreeMap;
@@ -49,12 +50,20 @@ fn apply_differences(domain: &Domain, differences: &Differences) -> Result<(), E
     differences.missing.iter().try_for_each(|metadata| redefine(domain, metadata))
 }
 
+/// The metadata contains the domain's definition, which may come from a newer libvirt.
 fn redefine(domain: &Domain, metadata: &Metadata) -> Result<(), Error> {
+    redefine_as(domain, metadata, &metadata.xml).or_else(|error| match without_implicit_watchdog(&metadata.xml) {
+        Some(xml) => redefine_as(domain, metadata, &xml),
+        None => Err(error),
+    })
+}
+
+fn redefine_as(domain: &Domain, metadata: &Metadata, xml: &str) -> Result<(), Error> {
     if metadata.part == Part::Checkpoints {
-        return native::redefine_checkpoint(domain, &metadata.xml);
+        return native::redefine_checkpoint(domain, xml);
     }
     let current = if metadata.current { virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT } else { 0 };
-    domain.create_snapshot_xml(&metadata.xml, virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE | current).map(drop)
+    domain.create_snapshot_xml(xml, virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE | current).map(drop)
 }
 
 /// Deletes the metadata of a domain's snapshots before a migration. Fails unless the cluster's copy is up to

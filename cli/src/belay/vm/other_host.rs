@@ -7,7 +7,7 @@ use crate::shared::daemon::{connect_and_warn, named_service};
 use crate::shared::names::{member_name, service};
 use crate::shared::virsh::{LOCAL_URI, virsh};
 use belay_config::corosync;
-use belay_config::definition::{portable, with_accepted_firmware};
+use belay_config::definition::{portable, portable_running};
 use belay_config::model::libvirt_uri;
 use belay_proto::agent::DomainDefinition;
 use belay_proto::control::Status;
@@ -85,8 +85,7 @@ impl Domain {
         let is_persistent = self.virsh(&["list", "--uuid", "--persistent"])?.contains(&uuid);
         let plain = is_persistent.then(|| text(&["--inactive"])).transpose()?;
         let persistent = plain.map(|plain| portable(plain, text(&["--inactive", "--migratable"]).ok()).into());
-        let running = text(&["--migratable"])?;
-        let running = Some(with_accepted_firmware(&running).unwrap_or(running).into());
+        let running = Some(portable_running(text(&["--migratable"])?).into());
         Ok(DomainDefinition { persistent, running, ..DomainDefinition::default() })
     }
 }

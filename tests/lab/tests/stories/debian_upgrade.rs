@@ -55,7 +55,7 @@ fn upgrade(user: &Session, host: &Host) -> Result<()> {
     until("belayd answers", PATIENCE, || host.must("belay status | grep '3 of 3 members online'").ok())?;
     user.types(host, &format!("belay maintenance {} --off --wait 10m", host.name), &[])?;
     is_back(user, host)?;
-    ensure!(user.lab.fenced() == 0 || user.lab.bmc(&host.name).iter().all(|call| call.request != "set power 0"));
+    ensure!(user.lab.bmc(&host.name).iter().all(|call| call.request != "set power 0"), "{} was fenced", host.name);
     Ok(())
 }
 
@@ -75,7 +75,8 @@ fn lose_upgraded_host(user: &Session) -> Result<()> {
     for vm in names() {
         ensure!(running(user, vm)?.must(&format!("virsh desc {vm} --title"))?.trim() == "changed", "{vm} is unchanged");
     }
-    user.types(running(user, "q35-bios")?, "virsh snapshot-info q35-bios on-13", &[])?;
+    let now = running(user, "q35-bios")?;
+    until("libvirt has the snapshot", PATIENCE, || now.must("virsh snapshot-info q35-bios on-13").ok())?;
     host.power_on()?;
     is_back(user, host)
 }
