@@ -77,12 +77,11 @@ impl Cpu {
 
     /// Whether QEMU's version, and not the hardware, decides if a host reports this feature.
     ///
-    /// QEMU 10.1 no longer lists these, but still gives them to guests with an older machine type, so that those can
-    /// migrate.
+    /// QEMU 10.1 no longer lists the emulated register on AMD, but still gives it to guests with an older machine type,
+    /// so that those can migrate.
     #[must_use]
     pub fn depends_on_qemu(&self, feature: &str) -> bool {
-        let is_emulated = || ARCH_CAPABILITIES.split_whitespace().any(|name| name == feature);
-        feature == "pdcm" || self.vendor.as_deref() == Some("AMD") && is_emulated()
+        self.vendor.as_deref() == Some("AMD") && ARCH_CAPABILITIES.split_whitespace().any(|name| name == feature)
     }
 
     /// This CPU without the features that `other` lacks.
@@ -128,7 +127,7 @@ mod tests {
     #[test]
     fn what_an_update_of_qemu_hides_is_no_difference_in_hardware() {
         let lacks = |vendor| {
-            let before = Cpu::new("any", Some(vendor), ["arch-capabilities", "avx2", "pdcm", "rdctl-no", "sse2"]);
+            let before = Cpu::new("any", Some(vendor), ["arch-capabilities", "avx2", "rdctl-no", "sse2"]);
             before.hardware_mismatch_on(&Cpu::new("any", Some(vendor), ["sse2"])).map(|it| it.to_string())
         };
         assert_eq!(lacks("AMD").as_deref(), Some("lacks avx2"));

@@ -14,8 +14,8 @@ use std::sync::Arc;
 pub(crate) struct GuestCpus(BTreeSet<String>);
 
 fn cpu(is_old: bool, has_new_qemu: bool) -> Arc<Cpu> {
-    let features = [Some("sse2"), (!is_old).then_some("avx2"), (!has_new_qemu).then_some("pdcm")];
-    Arc::new(Cpu::new("sim", Some("Intel"), features.into_iter().flatten()))
+    let features = [Some("sse2"), (!is_old).then_some("avx2"), (!has_new_qemu).then_some("arch-capabilities")];
+    Arc::new(Cpu::new("sim", Some("AMD"), features.into_iter().flatten()))
 }
 
 impl Sim {
