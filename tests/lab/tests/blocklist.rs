@@ -142,7 +142,7 @@ fn refusals(site: &Site) -> Result<()> {
     site.ceph.admin("ceph osd blocklist add 192.0.2.7")?;
     site.ceph.admin("ceph osd blocklist range add 198.51.100.0/24")?;
     for (options, status, reason) in [
-        ("action=on addresses=10.77.0.12,198.51.100.7", 1, "ceph osd blocklist range rm 198.51.100.0/24"),
+        ("action=on addresses=10.77.0.12,198.51.100.7", 0, ""),
         ("action=status", 0, ""),
         ("action=off addresses=192.0.2.7,2001:db8::7", 0, ""),
         ("action=status", 2, ""),
@@ -154,5 +154,9 @@ fn refusals(site: &Site) -> Result<()> {
         let said = site.cluster.host("h2")?.run(&format!("printf '%s\\n' {usual} {options} | fence_belay_ceph"))?;
         ensure!(said.code == Some(status) && said.stderr.contains(reason), "{options}: {said:?}");
     }
-    Ok(())
+    site.ceph.admin("ceph osd blocklist range add 10.77.0.12/32")?;
+    let unfence = format!("printf '%s\\n' {usual} action=on addresses=10.77.0.12 | fence_belay_ceph");
+    let said = site.cluster.host("h2")?.run(&unfence)?;
+    ensure!(said.code == Some(1) && said.stderr.contains("ceph osd blocklist range rm 10.77.0.12/32"), "{said:?}");
+    site.ceph.admin("ceph osd blocklist range rm 10.77.0.12/32").map(drop)
 }
