@@ -137,9 +137,12 @@ fn own_address(towards: &str) -> Option<IpAddr> {
         let socket = UdpSocket::bind((any, 0)).ok()?;
         socket.connect((target, 9)).and_then(|()| socket.local_addr()).map(|own| own.ip()).ok()
     };
+    let of_kernel = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
     let is_usable = |address: &IpAddr| match address {
-        IpAddr::V4(address) => !address.is_loopback(),
-        IpAddr::V6(address) => !address.is_loopback() && !address.is_unicast_link_local(),
+        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
+        IpAddr::V6(address) => {
+            !address.is_loopback() && !address.is_unicast_link_local() && !is_temporary(*address, &of_kernel)
+        }
     };
     // If there is a choice, IPv4 comes first.
     let preferred = |addresses: Vec<IpAddr>| addresses.into_iter().filter(is_usable).min_by_key(IpAddr::is_ipv6);
@@ -150,6 +153,14 @@ fn own_address(towards: &str) -> Option<IpAddr> {
         };
         preferred(cards.filter_map(|card| ip(card.address?)).collect())
     })
+}
+
+/// Whether the kernel's list marks an address as one of the privacy extensions, which expires within days.
+fn is_temporary(address: Ipv6Addr, if_inet6: &str) -> bool {
+    const TEMPORARY: u32 = 1;
+    let line = if_inet6.lines().find(|line| line.starts_with(&format!("{:032x}", address.to_bits())));
+    let flags = line.and_then(|line| u32::from_str_radix(line.split_whitespace().nth(4)?, 16).ok());
+    flags.is_some_and(|flags| flags & TEMPORARY != 0)
 }
 
 fn ensure_own_address(address: &str) -> Result<(), Failure> {
@@ -181,6 +192,14 @@ mod tests {
     fn with_agent(name: String, agent: &str) -> HostFacts {
         let device = Some(OwnDevice { name, agent: agent.to_owned(), arguments: Vec::new() });
         HostFacts { name: "n1".into(), address: "192.0.2.1".into(), second_address: None, bmc: None, device }
+    }
+
+    #[test]
+    fn an_address_of_the_privacy_extensions_is_recognised() {
+        let list = "20010db8000000000000000000000001 02 40 00 80     eth0\n\
+                    20010db8000000000000000000000002 02 40 00 01     eth0\n";
+        let found = ["2001:db8::1", "2001:db8::2"].map(|address| is_temporary(address.parse().unwrap(), list));
+        assert_eq!(found, [false, true]);
     }
 
     #[test]
