@@ -210,14 +210,14 @@ fn run(command: &[&str]) -> Result<(), String> {
     run_checking(command, |output| output.status.success())
 }
 
-/// Runs a command. If it fails, returns the first line of its stderr that mentions an error.
+/// Runs a command. If it fails, returns the first line of its output that mentions an error.
 fn run_checking(command: &[&str], has_succeeded: fn(&Finished) -> bool) -> Result<(), String> {
     let output = Program::of_words(command, PROGRAM_LIMIT).run().map_err(|error| error.to_string())?;
     if has_succeeded(&output) {
         return Ok(());
     }
-    let said = output.stderr;
-    let error = said.lines().find(|line| line.to_ascii_lowercase().contains("error")).unwrap_or("it gives no reason");
+    let mut said = output.stdout.lines().chain(output.stderr.lines());
+    let error = said.find(|line| line.to_ascii_lowercase().contains("error")).unwrap_or("it gives no reason");
     Err(format!("{}: {}", command.join(" "), error.trim()))
 }
 
