@@ -57,7 +57,8 @@ impl System {
         if crate::suite::is_on_own_system() {
             return Ok(Self::Configured("/".into()));
         }
-        Self::debian(std::env::var("BELAY_LAB_SYSTEM").as_deref().unwrap_or("trixie"))
+        let named = std::env::var("BELAY_LAB_SYSTEM").unwrap_or_default();
+        Self::debian(if named.is_empty() { "trixie" } else { &named })
     }
 
     /// A Debian release, such as `trixie`, whichever this machine has.
