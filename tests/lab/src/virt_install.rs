@@ -18,6 +18,9 @@ impl Host {
     /// The `virt-install` command for a guest that [`crate::Lab::add_guest`] has made. The Linux guest gets UEFI and a
     /// TPM, and the boot sector a BIOS. Both get an empty CD drive, a screen and the channel of a guest agent.
     ///
+    /// The screen has VNC. SPICE refreshes it even without a client, which costs CPU time, and an emulating QEMU 10.0 with
+    /// SPICE has deadlocked here.
+    ///
     /// # Errors
     /// When the guest's definition cannot be read.
     pub fn virt_install_command(&self, guest: Guest, chipset: Chipset) -> Result<String> {
@@ -40,7 +43,7 @@ impl Host {
         Ok(format!(
             "virt-install --quiet --import --noautoconsole --check all=off --name {name} --osinfo linux2020 --virt-type qemu \
              --machine {machine} --vcpus 1 --disk {SHARED}/{name}.qcow2,bus=virtio --disk device=cdrom --network {network} \
-             --graphics default --channel unix,target.type=virtio,target.name=org.qemu.guest_agent.0 {payload} \
+             --graphics vnc --channel unix,target.type=virtio,target.name=org.qemu.guest_agent.0 {payload} \
              --xml './devices/serial[last()]/source/@append=on'"
         ))
     }
