@@ -328,5 +328,13 @@ fn boot(domain: &Domain, resumes: bool) -> Result<String, Error> {
         Err(error) if error.code() == ErrorNumber::InvalidArg.into() => domain.create(),
         other => other,
     }?;
+    // libvirt leaves a guest that was saved while paused in the state of an abandoned migration. The cluster would search
+    // for it on the other hosts, and then give it up. An error here must not fail the start, because the domain exists.
+    if resumes
+        && matches!(native::current_state(domain), Ok(Some((DomainState::Halted, _))))
+        && let Err(error) = domain.resume()
+    {
+        log!("note: the restored guest stays paused: {}", error.message());
+    }
     domain.uuid_string()
 }

@@ -34,6 +34,7 @@ const EXITS: &[Exit] = &[
     exit("kill -TERM $(cat /run/libvirt/qemu/$VM.pid)", &["died"], 1),
     exit("virsh destroy $VM", &["died"], 1),
     exit("virsh managedsave $VM && enable_again", &["saved"], 0),
+    exit("virsh suspend $VM && virsh managedsave $VM && enable_again", &["saved"], 0),
     exit("virsh shutdown $VM && enable_again", &["powered-off"], 1),
 ];
 
