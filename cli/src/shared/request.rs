@@ -42,7 +42,7 @@ pub(crate) fn submit_and_report(
         }
         Request::Cluster(ClusterRequest::Lock {} | ClusterRequest::Unlock {}) => "the services".to_owned(),
         Request::Cluster(ClusterRequest::CancelShutdown {}) => "the shutdown".to_owned(),
-        Request::Cluster(ClusterRequest::Define { vm, .. })
+        Request::Cluster(ClusterRequest::Define { vm, .. } | ClusterRequest::ClearAlarm { vm })
         | Request::Cluster(ClusterRequest::RevertDefinition { vm })
         | Request::Cluster(ClusterRequest::UseDisk { vm, .. }) => vm.to_string(),
         other => other.service().map(ToString::to_string).unwrap_or_default(),
