@@ -52,15 +52,12 @@ pub(crate) fn definition(name: &str, number: usize, station: Option<Station>) ->
     let devices = network::devices(station);
     let address = station.map(|it| format!(" address={}/{}", it.address, network::PREFIX)).unwrap_or_default();
     let [kernel, initrd] = FILES;
-    // The small firmware boots faster with a TPM, but Debian 13 no longer has it.
-    let is_small = crate::suite::is_on_own_system() && Path::new("/usr/share/OVMF/OVMF_CODE.fd").exists();
-    let size = if is_small { "" } else { "_4M" };
     format!(
         "<domain type='qemu'>\n  <name>{name}</name>\n  <uuid>be1a0000-0000-4000-8000-{number:012x}</uuid>\n  \
          <memory unit='MiB'>256</memory>\n  <vcpu>1</vcpu>\n  \
          <os>\n    <type arch='x86_64' machine='q35'>hvm</type>\n    \
-         <loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE{size}.fd</loader>\n    \
-         <nvram template='/usr/share/OVMF/OVMF_VARS{size}.fd'>/var/lib/libvirt/qemu/nvram/{name}_VARS.fd</nvram>\n    \
+         <loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE_4M.fd</loader>\n    \
+         <nvram template='/usr/share/OVMF/OVMF_VARS_4M.fd'>/var/lib/libvirt/qemu/nvram/{name}_VARS.fd</nvram>\n    \
          <kernel>{SHARED}/{kernel}</kernel>\n    <initrd>{SHARED}/{initrd}</initrd>\n    \
          <cmdline>{KERNEL_OPTIONS}{address}</cmdline>\n  </os>\n  \
          <features><acpi/><tcg><tb-cache unit='MiB'>128</tb-cache></tcg></features>\n  \

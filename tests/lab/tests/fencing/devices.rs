@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use belay_lab::bmc::{self, BmcFault};
 use belay_lab::cluster::Cluster;
 use belay_lab::lab::BMC_ADDRESS;
-use belay_lab::until;
+use belay_lab::{expect, until};
 use std::time::{Duration, Instant};
 
 /// The VMs wait until an administrator has corrected the password.
@@ -61,6 +61,7 @@ pub(crate) fn slow(cluster: &Cluster) -> Result<()> {
 
 /// The host is down only when both are off.
 pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["fence-device-fails"]);
     const PORT: u16 = 700;
     let (host, witness) = (cluster.host("h4")?, cluster.host("h1")?);
     let vms = vms_of(cluster, &[host])?;
@@ -84,6 +85,10 @@ pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
     host.heal_link()?;
     // The lab's hosts boot so fast that they are back before the second supply is switched on, and Belay warns of that.
     until("a supply is on again", PATIENCE, || calls().find(|call| call.request == "set power 1"))?;
+    // Otherwise a check of the device that is still off would raise an alarm during a later scene.
+    for port in [bmc::port(host.number), PORT] {
+        witness.must(&format!("ipmitool -I lanplus -C 3 -H {BMC_ADDRESS} -p {port} -U {user} -P {password} power on"))?;
+    }
     settled(cluster)
 }
 

@@ -5,7 +5,6 @@ use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use std::time::Instant;
 
-/// After the scene with two power supplies, one of those of h4 may be off.
 pub(crate) fn fails_on_one_host(cluster: &Cluster) -> Result<()> {
     let (host, witness) = (cluster.host("h4")?, cluster.host("h1")?);
     shorten(cluster, witness, "storage_timeout", "5s")?;

@@ -21,7 +21,8 @@ pub(super) fn daemon_restarts(site: &Site) -> Result<()> {
         "systemctl daemon-reexec",
         "systemctl restart systemd-journald",
         "systemctl restart systemd-logind",
-        "systemctl restart dbus",
+        // logind does not reconnect, and libvirt 11.3 would wait 25 s for each of its answers.
+        "systemctl restart dbus && systemctl restart systemd-logind",
         "corosync-cfgtool -R",
         "systemctl restart corosync",
         "systemctl restart belayd",
