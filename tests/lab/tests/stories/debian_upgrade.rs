@@ -14,9 +14,10 @@ const KINDS: [(Guest, Chipset); 3] = [
     (Guest::linux("q35-uefi"), Chipset::Q35),
 ];
 
-/// `tests/fresh/upgradable` has downloaded the packages.
+/// `tests/fresh/upgradable` has downloaded the packages. Debian 13's `fence-agents` would bring the libraries of all
+/// clouds, which take many minutes to install.
 const UPGRADE: &str = "DEBIAN_FRONTEND=noninteractive apt-get --yes --no-download --no-install-recommends \
-    -o Dpkg::Options::=--force-confold -o Dpkg::Options::=--force-unsafe-io full-upgrade";
+    -o Dpkg::Options::=--force-confold -o Dpkg::Options::=--force-unsafe-io full-upgrade fence-agents-ipmilan fence-agents-";
 const UPGRADE_WITHIN: Duration = Duration::from_secs(3600);
 
 /// `make distributions` makes its system.
