@@ -131,6 +131,6 @@ mod tests {
             before.hardware_mismatch_on(&Cpu::new("any", Some(vendor), ["sse2"])).map(|it| it.to_string())
         };
         assert_eq!(lacks("AMD").as_deref(), Some("lacks avx2"));
-        assert_eq!(lacks("Intel").as_deref(), Some("lacks arch-capabilities, avx2 and rdctl-no"));
+        assert_eq!(lacks("Intel").as_deref(), Some("lacks arch-capabilities, avx2, rdctl-no"));
     }
 }

@@ -99,7 +99,7 @@ fn check_iscsi_login(storage: &mut Storage, device: &Path) -> Option<Finding> {
         return None;
     }
     let port = value("node.conn[0].port")?;
-    let portal = format!("{}:{port}", belay_proto::value::bracketed(&address));
+    let portal = format!("{}:{port}", belay_proto::value::bracketed(address));
     let text = format!("the next boot does not log in to the iSCSI target {target} at {portal}");
     let node = command(&["iscsiadm", "--mode", "node", "--targetname", target, "--portal", &portal]);
     Some(
