@@ -115,7 +115,8 @@ END"#,
 
 /// corosync shares the link. The kernel does not show its speed here, so `migration_bandwidth` is 70 % of it.
 fn busy_guest(cluster: &Cluster) -> Result<()> {
-    expect::alarms(&["guest-paused"]);
+    // The third host has no route to the target's migration address.
+    expect::alarms(&["guest-paused", "migration-broken"]);
     let source = cluster.host_of("busy")?;
     let target = &cluster.lab.hosts()[(source.number + 1) % 3];
     let term =

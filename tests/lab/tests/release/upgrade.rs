@@ -56,6 +56,7 @@ fn release_starts_vms(cluster: &Cluster) -> Result<()> {
 }
 
 fn first_host(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["host-is-older"]);
     let host = cluster.host("h1")?;
     install(cluster, host, NEW)?;
     all_works(cluster)?;

@@ -16,7 +16,7 @@ const KINDS: [(Guest, Chipset); 3] = [
 
 /// `tests/fresh/upgradable` has downloaded the packages. Debian 13's `fence-agents` would bring the libraries of all
 /// clouds, which take many minutes to install.
-const UPGRADE: &str = "DEBIAN_FRONTEND=noninteractive apt-get --yes --no-download --no-install-recommends \
+const UPGRADE: &str = "DEBIAN_FRONTEND=noninteractive apt-get --yes --no-download --no-install-recommends --autoremove \
     -o Dpkg::Options::=--force-confold -o Dpkg::Options::=--force-unsafe-io full-upgrade fence-agents-ipmilan fence-agents-";
 const UPGRADE_WITHIN: Duration = Duration::from_secs(3600);
 
@@ -71,6 +71,7 @@ fn lose_upgraded_host(user: &Session) -> Result<()> {
         user.types(host, &format!("belay vm adopt {vm} --yes"), &[])?;
     }
     user.types(host, "virsh snapshot-create-as q35-bios on-13 --disk-only", &[])?;
+    until("the cluster knows the new image", PATIENCE, || host.must("belay events | grep -F q35-bios.on-13").ok())?;
     is_back(user, host)?;
     boot_after(user, &names(), || host.power_cut())?;
     for vm in names() {
