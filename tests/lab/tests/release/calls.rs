@@ -10,7 +10,7 @@ use belay_lab::cluster::Cluster;
 use belay_lab::command::Output;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, released, until};
+use belay_lab::{Guest, Host, expect, released, until};
 use libtest_mimic::Trial;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -103,7 +103,14 @@ fn difference(call: &Call, output: &Output, release: &str, expected: &Answer) ->
         .then(|| format!("\n{release} {}\nexpected:\n{expected}now:\n{answer}", call.line))
 }
 
+/// The calls stop and start these VMs, and let Belay write a `corosync.conf` for hosts that have no key.
+fn expect_side_effects() {
+    expect::boots(&["web1", "db1"]);
+    expect::alarms(&["authkey-missing"]);
+}
+
 fn compare(cluster: &Cluster) -> Result<()> {
+    expect_side_effects();
     let promises = released::versions().map(|release| Ok((release, files::promised(release)?.into_iter())));
     let (mut promises, mut differences) = (promises.collect::<Result<Vec<_>>>()?, String::new());
     for call in files::calls()? {
@@ -119,6 +126,7 @@ fn compare(cluster: &Cluster) -> Result<()> {
 /// Some commands run the engine on a copy of the daemon's state, which an older client cannot read. `old-client.txt`
 /// must list exactly these commands, so that the test fails when another one stops working.
 fn with_old_client(cluster: &Cluster) -> Result<()> {
+    expect_side_effects();
     let release = released::version(released::BUILD).context("no release")?;
     cluster.lab.share(&released::file(release, "belay")?)?;
     let exchange = format!(
@@ -174,6 +182,7 @@ fn release_to_record() -> Result<&'static str> {
 }
 
 fn record(cluster: &Cluster) -> Result<()> {
+    expect_side_effects();
     let release = release_to_record()?;
     // A recording that fails leaves its beginning for diagnosis. The comparison refuses such an incomplete file.
     let mut file = fs::File::create(files::path(&format!("answers/{release}.txt")))?;
