@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -74,6 +74,7 @@ fn cpus(cluster: &Cluster) -> Result<()> {
 
     says(host, "belay vm baseline fast", 0, &["from its next start"])?;
     says(host, "belay vm baseline fast", 0, &["has this CPU already"])?;
+    expect::boots(&["fast"]);
     says(host, "belay restart fast", 0, &[])?;
     comes_to_say(host, "belay migrate fast --to h3", "it runs on h3")?;
     let ask = "virsh qemu-monitor-command fast --hmp 'qom-get /machine/unattached/device[0] avx'";

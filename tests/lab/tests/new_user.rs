@@ -18,14 +18,14 @@ const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-res
 
 pub(crate) fn tests() -> Vec<Trial> {
     let debian_13 = first_days("new_user", || Session::begin("host-trixie"))
-        .scene("two hosts with a tie-breaker renew their secrets, and a third one joins and leaves", with_tie_breaker)
-        .scene("corosync starts with the shortest token", |user| shortest_token(&user.lab));
+        .scene("two hosts with a tie-breaker renew their secrets, and a third one joins and leaves", with_tie_breaker);
     let first_vm = Suite::new("first_vm", || on_this_system(&["node1", "node2"]))
         .after_each(|user, _| never_twice(user))
         .scene("three commands protect a VM", |user| three_commands(user).and_then(|()| killed_vm_returns(user)))
         .also_on_own_system();
     let broken_join = Suite::new("broken_join", || Session::begin("host-trixie"))
-        .scene("a join that broke can be repeated, and no host is switched off", repeats_join);
+        .step("a join that broke can be repeated, and no host is switched off", repeats_join)
+        .scene("corosync starts with the shortest token", |user| shortest_token(&user.lab));
     // `make distributions` makes the systems of these two.
     let debian_12 = first_days("distributions/debian_12", || Session::begin("host-bookworm"))
         .ignored()

@@ -4,7 +4,7 @@
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -85,6 +85,7 @@ fn follows_the_token(hosts: &[Host]) -> Result<()> {
     }
     hosts[0].must("corosync-cfgtool -R")?;
     fires_after(hosts, "7s")?;
+    expect::alarms(&["authkey-missing"]);
     hosts[0].must("belay config corosync --yes")?;
     fires_after(hosts, "5s")?;
     hosts[0].must("belay timing set patient --yes")?;

@@ -37,6 +37,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("the vote needs a corosync.conf that Belay writes", |cluster| {
             settled(cluster)?;
             let first = cluster.host("h1")?;
+            expect::alarms(&["authkey-missing"]);
             refuses(first, &changes::give_vote(SHARED), "corosync.conf was written by hand")?;
             first.must("belay config corosync --yes")?;
             changes::turn_on(cluster)
@@ -68,6 +69,7 @@ fn split_count() -> Result<u32> {
 }
 
 fn use_two_node(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["authkey-missing"]);
     let [first, second] = hosts(cluster)?;
     cluster.settled(&[first, second], PATIENCE)?;
     first.must("belay config corosync --yes")?;
