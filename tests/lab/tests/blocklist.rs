@@ -90,7 +90,9 @@ fn set_up(site: &Site) -> Result<()> {
     says(first, &format!("{command} --alias h2 --yes 2>&1"), "h2 does not resolve to a monitor")?;
     let said = first.must(&format!("{command} --yes 2>&1"))?;
     eprintln!("{said}");
-    ensure!(!said.contains("warning") && !said.contains(&site.ceph.admin("ceph auth get-key client.belay-fence")?));
+    // The new devices are untested, and the command rightly says so.
+    let warns = said.lines().any(|line| line.contains("warning") && !line.contains("never fenced so far"));
+    ensure!(!warns && !said.contains(&site.ceph.admin("ceph auth get-key client.belay-fence")?));
     says(first, &format!("{command} --yes"), "no change")?;
     says(first, "belay check --protected | grep h3", "with these devices; to test them")?;
     eprintln!("{}", says(first, "belay doctor", "no proof, because vm:file1")?);

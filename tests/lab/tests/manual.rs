@@ -42,6 +42,8 @@ fn examples(cluster: &Cluster) -> Result<()> {
     session.run("belay patch --dry-run")?;
     session.run("belay disable web2")?;
     session.run("belay start web2")?;
+    // It returns with the default `migration_uri`, and the hosts have no keys for SSH.
+    expect::alarms(&["migration-broken"]);
     first.must("belay vm remove db1 --yes")?;
     session.run("belay vm add db1 --yes")?;
     session.run("belay maintenance node2 --reason 'new memory'")?;
