@@ -133,6 +133,9 @@ fn cut_off(site: &Site) -> Result<()> {
     until("the old copy is gone", PATIENCE, || site.cluster.watch.on("h3").is_empty().then_some(()))?;
     ensure!(!victim.run(&write)?.ok(), "a new client on the fenced host can write");
     victim.power_cut()?;
+    // Otherwise the cluster might notice the loss only when the BMC answers again, and switch the booting host off.
+    says(first, "belay status", "2 of 3 members online")?;
+    says(first, "belay status", "fenced by Ceph's blocklist")?;
     site.boot_victim(victim)
 }
 
