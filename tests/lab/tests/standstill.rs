@@ -88,6 +88,8 @@ fn a_panicked_guest_is_restarted(cluster: &Cluster) -> Result<()> {
 
 fn a_guest_on_a_full_disk_goes_on_when_there_is_room(cluster: &Cluster) -> Result<()> {
     let host = cluster.host_of("full1")?;
+    // Only this host has that directory.
+    expect::alarms(&["vm-unprotected"]);
     host.must("mkdir /small && mount -t tmpfs -o size=20m small /small")?;
     let edit =
         format!("s|type='qcow2'/>|type='qcow2' error_policy='enospace'/>|; s|{SHARED}/full1.qcow2|/small/full1.qcow2|");
