@@ -8,7 +8,7 @@ use roxmltree::Node;
 use std::collections::BTreeSet;
 
 /// The start tag of a baseline. With libvirt's default check, a VM would start nowhere once an update of QEMU or of the
-/// microcode has removed one of its features. Without it, the guest boots with the remaining ones, and libvirt still
+/// microcode has removed one of its features. With no check, the guest boots with the remaining ones, and libvirt still
 /// compares those before a migration.
 const BASELINE_TAG: &str = "<cpu mode='custom' match='exact' check='none'>";
 

@@ -25,8 +25,8 @@ pub fn portable_running(xml: String) -> String {
 /// Removes the watchdog that libvirt has added to a q35 machine, from a domain or from those in the metadata of a
 /// snapshot or checkpoint. `None` if there is none.
 ///
-/// Since 9.1, libvirt lists the watchdog that is part of this chipset, with the action of the VM's other watchdog, or
-/// else with `reset`. It adds the same one again whenever it reads the XML. Earlier versions refuse it.
+/// libvirt 11.3 lists the watchdog that is part of this chipset, with the action of the VM's other watchdog, or
+/// else with `reset`. It adds the same one again whenever it reads the XML. libvirt 9.0 refuses it.
 #[must_use]
 pub fn without_implicit_watchdog(xml: &str) -> Option<String> {
     let document = parse_xml(xml).ok()?;

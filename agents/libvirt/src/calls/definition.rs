@@ -83,7 +83,7 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
 pub(super) fn for_next_start(domain: &Domain) -> Result<String, Error> {
     let flags = virt_sys::VIR_DOMAIN_XML_INACTIVE | virt_sys::VIR_DOMAIN_XML_SECURE;
     // For the migratable form, libvirt parses the definition again, which can fail, for example without the emulator. A
-    // passing error must not change the form, because that would look like an edit. A lost connection fails the second call.
+    // transient error must not change the form, because that would look like an edit. A lost connection fails the second call.
     let migratable = match domain.xml_desc(flags | virt_sys::VIR_DOMAIN_XML_MIGRATABLE) {
         Err(error) if error.code() == ErrorNumber::OperationTimeout.into() => return Err(error),
         other => other.ok(),
