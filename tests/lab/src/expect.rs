@@ -22,7 +22,8 @@ use std::time::Duration;
 /// The events that say that a VM has ended or failed without having been told to.
 const CRASH_EVENTS: [&str; 4] = ["died", "lost-in-migration", "panicked", "panicked-and-restarted"];
 
-/// The alarms that follow from any outage of a host that stays off, or that has had one before.
+/// The alarms that follow from any outage of a host that stays off, or that has had one before. They can come seconds
+/// after the scene with the outage has ended, so all later scenes of the lab accept them too.
 const OUTAGE_ALARMS: [&str; 2] = ["host-stays-off", "host-unstable"];
 
 /// The alarms that stand until the hosts repeat their checks, which can be minutes after the cause has gone.
@@ -71,6 +72,7 @@ struct Watched {
     hosts: Vec<String>,
     before: Before,
     expected: Expected,
+    had_outage: bool,
 }
 
 thread_local!(static WATCHED: RefCell<Watched> = RefCell::default());
@@ -99,7 +101,7 @@ pub fn failovers() {
 /// This host may go off in this scene.
 pub(crate) fn outage(host: &str) {
     announce(|expected| &mut expected.outages, &[host]);
-    alarms(&OUTAGE_ALARMS);
+    WATCHED.with_borrow_mut(|watched| watched.had_outage = true);
 }
 
 /// The record of a guest's boots begins anew.
@@ -132,6 +134,9 @@ pub(crate) fn begin() -> Result<()> {
 /// Fails if the scene that has just ended had a side effect that it did not announce.
 pub(crate) fn check() -> Result<()> {
     let Some((thread, hosts)) = lab() else { return Ok(()) };
+    if WATCHED.with_borrow(|watched| watched.had_outage) {
+        alarms(&OUTAGE_ALARMS);
+    }
     let (before, expected) =
         WATCHED.with_borrow_mut(|watched| (std::mem::take(&mut watched.before), std::mem::take(&mut watched.expected)));
     let is_surprise = |name: &String| !expected.alarms.contains(name) && !before.alarms.contains(name);
