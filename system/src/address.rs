@@ -23,16 +23,28 @@ pub fn is_own(address: IpAddr) -> bool {
     !UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
 }
 
+/// Every address of this host with the name of its interface, in the kernel's order.
+pub fn on_interfaces() -> impl Iterator<Item = (String, IpAddr)> {
+    nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+        Some((interface.interface_name, v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))?))
+    })
+}
+
+/// Whether an address is valid only on one link.
+#[must_use]
+pub fn is_link_local(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    }
+}
+
 /// The addresses of this host's interfaces. Link-local ones are left out, since the tap device of each guest has one.
 #[must_use]
 pub fn of_this_host() -> BTreeSet<IpAddr> {
-    let all = nix::ifaddrs::getifaddrs().into_iter().flatten().filter_map(|interface| interface.address);
-    all.filter_map(|address| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-        (Some(v4), _) if !v4.ip().is_link_local() => Some(v4.ip().into()),
-        (_, Some(v6)) if !v6.ip().is_unicast_link_local() => Some(v6.ip().into()),
-        _ => None,
-    })
-    .collect()
+    on_interfaces().map(|(_, address)| address).filter(|address| !is_link_local(*address)).collect()
 }
 
 /// Checks an address or name of this host, as corosync would resolve it.

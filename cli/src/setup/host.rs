@@ -10,8 +10,7 @@ use crate::shared::names::host_name;
 use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit};
 use belay_config::model::{Device, FenceDevice, Method};
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
+use belay_system::address::{is_link_local, on_interfaces};
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
@@ -138,20 +137,13 @@ fn own_address(towards: &str) -> Option<IpAddr> {
         socket.connect((target, 9)).and_then(|()| socket.local_addr()).map(|own| own.ip()).ok()
     };
     let of_kernel = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
-    let is_usable = |address: &IpAddr| match address {
-        IpAddr::V4(address) => !address.is_loopback() && !address.is_link_local(),
-        IpAddr::V6(address) => {
-            !address.is_loopback() && !address.is_unicast_link_local() && !is_temporary(*address, &of_kernel)
-        }
-    };
+    let expires = |address: IpAddr| matches!(address, IpAddr::V6(address) if is_temporary(address, &of_kernel));
+    let is_usable = |address: &IpAddr| !address.is_loopback() && !is_link_local(*address) && !expires(*address);
     // If there is a choice, IPv4 comes first.
     let preferred = |addresses: Vec<IpAddr>| addresses.into_iter().filter(is_usable).min_by_key(IpAddr::is_ipv6);
     preferred(belay_system::addresses(towards).into_iter().filter_map(source).collect()).or_else(|| {
-        let cards = getifaddrs().ok()?.filter(|card| !card.interface_name.starts_with("virbr"));
-        let ip = |address: SockaddrStorage| {
-            address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
-        };
-        preferred(cards.filter_map(|card| ip(card.address?)).collect())
+        let cards = on_interfaces().filter(|(name, _)| !name.starts_with("virbr"));
+        preferred(cards.map(|(_, address)| address).collect())
     })
 }
 

@@ -2,6 +2,7 @@
 
 use super::{Secret, attribute_of, child, children, disk, secret};
 use crate::limits::parse_xml;
+use belay_proto::value::bracketed;
 use roxmltree::Node;
 use std::fmt;
 
@@ -212,10 +213,10 @@ impl fmt::Display for NetworkDisk {
 impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Tcp(name, _) if name.contains(':') => write!(f, "[{name}]")?,
-            Self::Tcp(name, _) | Self::Unix(name) => f.write_str(name)?,
+            Self::Tcp(name, Some(port)) => write!(f, "{}:{port}", bracketed(name)),
+            Self::Tcp(name, None) => f.write_str(&bracketed(name)),
+            Self::Unix(name) => f.write_str(name),
         }
-        if let Self::Tcp(_, Some(port)) = self { write!(f, ":{port}") } else { Ok(()) }
     }
 }
 

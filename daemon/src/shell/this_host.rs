@@ -96,13 +96,7 @@ impl ThisHost {
 }
 
 fn own_addresses() -> BTreeSet<IpAddr> {
-    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let addresses = interfaces.filter_map(|interface| {
-        let address = interface.address?;
-        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
-    });
-    addresses.collect()
+    belay_system::address::on_interfaces().map(|(_, address)| address).collect()
 }
 
 /// Resolves the names in parallel, and returns the results that arrive in time. Each name has its own thread, because a

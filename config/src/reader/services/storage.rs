@@ -4,6 +4,7 @@ use super::nfs::{self, Inherited};
 use super::{parameters, text};
 use crate::reader::values::Values;
 use belay_proto::tree::{Mount, ResourceKind};
+use belay_proto::value::bracketed;
 use std::net::Ipv6Addr;
 
 /// Non-cluster file systems, which are corrupted if two hosts mount them at once.
@@ -77,10 +78,10 @@ fn remote(values: &mut Values<'_, '_, '_>, mount: &mut Mount) -> Option<String> 
         Err(_) => text::identifier(host).map_err(|_| "be a host name or an IP address"),
     });
     let (export, host) = (text::needed(values, "export", text::name)?, host?);
-    Some(match (is_smb, host.contains(':')) {
-        (true, _) => format!("//{host}/{}", export.trim_start_matches('/')),
-        (false, true) => format!("[{host}]:{export}"),
-        (false, false) => format!("{host}:{export}"),
+    Some(if is_smb {
+        format!("//{host}/{}", export.trim_start_matches('/'))
+    } else {
+        format!("{}:{export}", bracketed(&host))
     })
 }
 
