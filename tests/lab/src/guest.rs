@@ -110,6 +110,19 @@ impl Lab {
         until(&format!("{guest} writes to its disk"), limit, || written().filter(|&now| now > before + 1)).map(drop)
     }
 
+    /// Makes a guest on `host` rewrite 24 MiB of its memory each second, so that a slow migration never ends. Waits until
+    /// it has done that once, because a migration hardly sends the pages that are still empty.
+    ///
+    /// # Errors
+    /// When the guest does not run there, or a wait takes longer than `limit`.
+    pub fn make_busy(&self, host: &Host, guest: &str, limit: Duration) -> Result<()> {
+        // A guest that still boots would lose the key.
+        self.wait_for_writes(guest, limit)?;
+        // The first key fills the memory before the guest's next write. The second acts only after that write.
+        host.must(&format!("virsh send-key {guest} KEY_M && virsh send-key {guest} KEY_B"))?;
+        self.wait_for_writes(guest, limit)
+    }
+
     /// Calls `cause`, and waits until each of these guests has booted and written since.
     ///
     /// # Errors

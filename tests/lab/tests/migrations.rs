@@ -126,10 +126,10 @@ fn busy_guest(cluster: &Cluster) -> Result<()> {
     )?;
     target.must("ip address add 10.79.0.2/24 dev host0")?;
     target.must(&format!("belay node set {} migration_address=10.79.0.2 --yes", target.name))?;
-    until("the guest runs", PATIENCE, || cluster.lab.history("busy").ok()?.pop().filter(|boot| boot.writes > 0))?;
+    cluster.lab.make_busy(source, "busy", PATIENCE)?;
     let (before, migrate) = (term()?, format!("belay migrate busy --to {}", target.name));
 
-    source.must("virsh send-key busy KEY_B && virsh migrate-setspeed busy 1")?;
+    source.must("virsh migrate-setspeed busy 1")?;
     says(target, &format!("{migrate} --wait 1s"), 124, &[])?;
     comes_to_say(target, "belay status", &format!("to {}: round ", target.name))?;
     says(source, "ss -Htn dst 10.79.0.2", 0, &["ESTAB"])?;

@@ -44,11 +44,11 @@ fn cancel(cluster: &Cluster) -> Result<()> {
     let source = cluster.host_of("db")?;
     let [target, other] = [1, 2].map(|step| &cluster.lab.hosts()[(source.number + step) % 3]);
     let writes = || Some(cluster.lab.history("db").ok()?.pop()?.writes);
-    until("the guest runs", PATIENCE, || writes().filter(|writes| *writes > 0))?;
+    cluster.lab.make_busy(source, "db", PATIENCE)?;
     let process = cluster.processes()?;
     // The guest is tiny. It fills its memory, and small socket buffers make QEMU block as it would with a large one.
     source.must("echo 4096 16384 16384 >/proc/sys/net/ipv4/tcp_wmem")?;
-    source.must("virsh send-key db KEY_B && virsh migrate-setspeed db 1")?;
+    source.must("virsh migrate-setspeed db 1")?;
     source.run(&format!("belay migrate db --to {} --wait 1s", target.name))?;
     let is_true = |command| source.run(command).ok().filter(|output| output.ok());
     until("memory is being sent", PATIENCE, || is_true("virsh domjobinfo db | grep 'Memory processed:.*MiB'"))?;

@@ -3,7 +3,6 @@
 use super::{PATIENCE, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::guest::SHARED;
 use belay_lab::{Host, expect, until};
 use std::time::{Duration, Instant};
 
@@ -23,11 +22,7 @@ pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
     expect::boots(&[vm]);
     let (host, before) = (cluster.host_of(vm)?, cluster.lab.shutdowns(vm)?);
     cluster.configure(host, r#"s/<rm>/&<placement shutdown_timeout="16"\/>/"#)?;
-    // A guest that still boots would lose the key.
-    let written = || host.counter(&format!("{SHARED}/{vm}.qcow2")).ok();
-    let first = written();
-    until("the guest runs", PATIENCE, || written().filter(|now| Some(*now) != first))?;
-    host.must(&format!("virsh send-key {vm} KEY_B"))?;
+    cluster.lab.make_busy(host, vm, PATIENCE)?;
     host.slow_down_migrations()?;
     with_vms_that_leave_and_return(cluster, vm, reboots)?;
     ensure!(cluster.lab.shutdowns(vm)? == before + 1, "{vm} was not shut down");
