@@ -4,7 +4,8 @@
 use super::{PATIENCE, restarts, settled};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{Host, until};
+use belay_lab::lab::BMC_ADDRESS;
+use belay_lab::{Host, bmc, until};
 use std::time::{Duration, Instant, SystemTime};
 
 const CONF: &str = "/etc/corosync/corosync.conf";
@@ -137,6 +138,11 @@ pub(crate) fn remove_and_add(cluster: &Cluster) -> Result<()> {
     cluster.settled(&[first, second], PATIENCE)?;
     ensure!(cluster.processes()? == before, "a VM was moved or started again");
 
+    // The fence device was removed together with its host.
+    let login = format!("ipport={} login={} passwd={}", bmc::port(third.number), bmc::USER, bmc::PASSWORD);
+    first.must(&format!(
+        "belay fence-device add bmc-h3 fence_ipmilan ipaddr={BMC_ADDRESS} {login} lanplus=1 cipher=3 --yes"
+    ))?;
     let said = first.must("belay node add h3 --fence bmc-h3 --yes")?;
     let copies = said.lines().find(|line| line.contains("tar -cP")).context(said.clone())?;
     // The hosts of the lab have no SSH.
