@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, until};
+use belay_lab::{Guest, Host, expect, until};
 use libtest_mimic::Trial;
 use std::time::Duration;
 
@@ -53,6 +53,7 @@ fn cancel(cluster: &Cluster) -> Result<()> {
     let is_true = |command| source.run(command).ok().filter(|output| output.ok());
     until("memory is being sent", PATIENCE, || is_true("virsh domjobinfo db | grep 'Memory processed:.*MiB'"))?;
 
+    expect::alarms(&["host-stays-off"]);
     target.cut_link()?;
     // More than one blocked connection cannot be the main connection alone.
     let blocked = "test $(ss -Htnp state established | awk '/qemu/ && $2 > 0' | wc -l) -ge 2";

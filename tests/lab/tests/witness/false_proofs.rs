@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use belay_lab::bmc::BmcFault;
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
-use belay_lab::{Host, until};
+use belay_lab::{Host, expect, until};
 use std::time::Duration;
 
 const STILL_WRITES: &str = "still writes its heartbeat";
@@ -43,6 +43,7 @@ pub(super) fn true_proofs(cluster: &Cluster) -> Result<()> {
 pub(super) fn wrong_bmc(cluster: &Cluster, repair: impl FnOnce() -> Result<()>) -> Result<()> {
     let (first, host) = (cluster.host("h1")?, cluster.host("h3")?);
     let vm = cluster.watch.on("h3").into_iter().next().map_or_else(|| guest_on(cluster, host), |copy| Ok(copy.vm))?;
+    expect::alarms(&["fence-method-wrong"]);
     cluster.lab.set_habit(host, Some(BmcFault::TooEarly(Duration::from_secs(3600))));
     host.cut_link()?;
     shows(first, "belay status", "cut off, and still writes to the storage")?;
@@ -86,6 +87,7 @@ pub(super) fn watchdog(cluster: &Cluster) -> Result<()> {
     }
     cluster.configure(first, "s/<fence_daemon/& watchdog=\"always\"/")?;
     shows(first, EVENTS, "h2 resets itself")?;
+    expect::alarms(&["fence-method-wrong"]);
     host.silence_bmc(true)?;
     host.cut_link()?;
     host.must("systemctl kill --signal=STOP belayd && systemctl mask --runtime belayd")?;
@@ -100,6 +102,8 @@ pub(super) fn restore(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h4")?;
     host.must("belay backup /root/lab.belay")?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
+    // The hand-written corosync.conf of the others still names h4, and the new cluster cannot fence its only host.
+    expect::alarms(&["corosync-conf-differs", "failover-at-risk"]);
     host.must("belay leave --yes && belay init --yes --no-bmc")?;
     let restore = "belay restore /root/lab.belay --dry-run";
     refuses(host, &format!("{restore} --ignore-old-hosts"), "a host of the old cluster still writes its heartbeat")?;
