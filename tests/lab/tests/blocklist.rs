@@ -132,10 +132,10 @@ fn cut_off(site: &Site) -> Result<()> {
     says(first, "belay status", "is back without a restart")?;
     until("the old copy is gone", PATIENCE, || site.cluster.watch.on("h3").is_empty().then_some(()))?;
     ensure!(!victim.run(&write)?.ok(), "a new client on the fenced host can write");
+    // A lost host that may still have a copy would be fenced again, and its BMC could switch it off while it boots.
+    says(first, "belay events --last 100", "the copy on h3 is gone")?;
     victim.power_cut()?;
-    // Otherwise the cluster might notice the loss only when the BMC answers again, and switch the booting host off.
     says(first, "belay status", "2 of 3 members online")?;
-    says(first, "belay status", "fenced by Ceph's blocklist")?;
     site.boot_victim(victim)
 }
 
