@@ -115,6 +115,8 @@ fn hung_guest(cluster: &Cluster) -> Result<()> {
     let noticed = start.elapsed();
     client.is_served(LIMIT)?;
     eprintln!("noticed after {noticed:.1?}; no answer for {:.1?}", client.gap(start));
+    // Linux answers before it reports its boot, which the next scene would not expect.
+    until("the guest reports its boot", LIMIT, || cluster.lab.boots("db1").ok().filter(|boots| *boots > 1))?;
     let file = "/var/lib/belay/screenshots/db1.png";
     says(host, "belay why vm:db1", &format!("{file} on {}", host.name))?;
     host.must(&format!("grep --quiet PNG {file} && ! runuser --user nobody cat {file}"))?;
