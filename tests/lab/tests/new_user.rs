@@ -29,9 +29,7 @@ pub(crate) fn tests() -> Vec<Trial> {
     // `make distributions` makes the systems of these two.
     let debian_12 = first_days("distributions/debian_12", || Session::begin("host-bookworm"))
         .ignored()
-        .scene("libvirtd is restarted, a VM is killed, and a host shuts down", |user| {
-            daily_work(&user.lab, "libvirtd")
-        });
+        .scene("libvirtd is restarted, a VM is killed, and a host shuts down", |user| daily_work(user, "libvirtd"));
     let modular = first_days("distributions/modular_libvirt", without_libvirtd)
         .ignored()
         .scene("virtqemud is restarted, a VM is killed, and a host shuts down", modular_work);
@@ -189,7 +187,7 @@ fn without_libvirtd() -> Result<Session> {
 fn modular_work(user: &Session) -> Result<()> {
     let [_, second, third] = user.hosts()?;
     third.must("virsh secret-list")?;
-    daily_work(&user.lab, "virtqemud")?;
+    daily_work(user, "virtqemud")?;
     for host in [second, third] {
         assert_eq!(
             host.must("journalctl --quiet --unit=libvirtd.service --unit=libvirtd.socket").unwrap().trim(),
@@ -202,9 +200,9 @@ fn modular_work(user: &Session) -> Result<()> {
 }
 
 /// What depends on the name or the version of libvirt's daemon.
-fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
+fn daily_work(user: &Session, daemon: &str) -> Result<()> {
     expect::crashes(&["web1"]);
-    let watch = Watch::start(lab)?;
+    let Session { lab, watch, .. } = user;
     let (before, _) = until("web1 runs", PATIENCE, || watch.running("web1"))?;
     let host = lab.host(&before.host)?;
     let doctor =
@@ -239,7 +237,6 @@ fn daily_work(lab: &Lab, daemon: &str) -> Result<()> {
     host.power_on()?;
     host.wait_booted(PATIENCE)?;
     assert_eq!(lab.boots("web1")?, boots);
-    assert!(watch.violations().is_empty(), "{:?}", watch.violations());
     Ok(())
 }
 
