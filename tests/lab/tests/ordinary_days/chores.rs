@@ -49,7 +49,9 @@ pub(super) fn suspend(site: &Site) -> Result<()> {
 
 pub(super) fn dump(site: &Site) -> Result<()> {
     let dump = format!("virsh dump {VM} /var/tmp/{VM}.core");
-    run_each(site, &[&format!("{dump} --memory-only"), &format!("{dump} --live")])
+    // The libvirt of Debian testing refuses `--live`.
+    let live = format!("said=$({dump} --live 2>&1) || grep 'unsupported flags' <<<$said");
+    run_each(site, &[&format!("{dump} --memory-only"), &live])
 }
 
 pub(super) fn hot_plug(site: &Site) -> Result<()> {

@@ -50,9 +50,12 @@ pub(super) fn switch_reboot(site: &Site) -> Result<()> {
 /// Gives each host a second mount, `/mnt/NAME`, which hangs while the process of the unit `NAME` is stopped.
 fn mount_share(site: &Site, name: &str) -> Result<()> {
     site.cluster.lab.hosts().iter().try_for_each(|host| {
+        // With FUSE 3, bindfs has an option of its own for this.
+        let has_fuse_3 = host.run("ldd /usr/bin/bindfs")?.stdout.contains("libfuse3");
+        let direct_io = if has_fuse_3 { "--direct-io" } else { "-o direct_io" };
         host.must(&format!(
             "mkdir -p {SHARED}/{name} /mnt/{name} && {{ test -e /dev/fuse || mknod /dev/fuse c 10 229; }} &&
-             systemd-run --unit={name} bindfs -f -o subtype=glusterfs,direct_io {SHARED}/{name} /mnt/{name}"
+             systemd-run --unit={name} bindfs -f -o subtype=glusterfs {direct_io} {SHARED}/{name} /mnt/{name}"
         ))?;
         says(host, &format!("findmnt /mnt/{name}"), "fuse")
     })
