@@ -39,8 +39,10 @@ pub fn prepare(disk: &Path) -> Result<()> {
 /// The options with which `virt-install` makes a Linux guest. Its kernel is not signed for Secure Boot.
 pub(crate) fn virt_install_options(name: &str) -> String {
     let [kernel, initrd] = FILES;
+    // Without `stateless=no`, Debian testing chooses the firmware for AMD SEV, which has no variables.
     format!(
         "--memory 256 --tpm emulator,model=tpm-crb,version=2.0 --xml ./features/tcg/tb-cache=131072 \
+         --xml ./os/loader/@stateless=no \
          --boot 'uefi,firmware.feature0.name=secure-boot,firmware.feature0.enabled=no,kernel={SHARED}/{kernel},\
          initrd={SHARED}/{initrd},kernel_args={KERNEL_OPTIONS}' \
          --serial file,path={SHARED}/{name}.console --serial file,path={SHARED}/{name}.serial"
