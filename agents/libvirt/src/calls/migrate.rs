@@ -6,7 +6,7 @@
 use super::context::{Bandwidth, Context, Session};
 use super::faults::failed;
 use super::guest_pause::wake;
-use super::{definition, needs, restore_metadata};
+use super::{definition, hung_image, needs, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::link::keep_alive;
 use crate::native::{self, Job};
@@ -46,7 +46,7 @@ pub(super) struct Target<'a> {
 
 /// Migrates a running domain to another host, and blocks until libvirt reports the result.
 ///
-/// 1. Answer `Busy` if another job, such as a backup, is running on the domain.
+/// 1. Answer `Busy` if another job, such as a backup, is running on the domain. Fail if the migration would freeze it.
 /// 2. Wake the guest if it is suspended, and prepare the target host.
 /// 3. Choose the data address, the bandwidth limit and the number of parallel connections.
 /// 4. Delete the snapshot metadata, because libvirt refuses to migrate a domain that has any. It is restored from the
@@ -69,6 +69,12 @@ pub(super) fn migrate(
     let active = session.require_running_with(name, ", so it cannot be moved away")?;
     if let Some(job) = foreign_job(&session, &active.domain)? {
         return Ok(Answer::Busy(job));
+    }
+    let hung_image = |connect: &Connect| Ok(hung_image::find(connect, &context.domains, &context.paths, name));
+    if let Some(path) = session.ask("looking its disks up", hung_image)? {
+        return Err(failed(format!(
+            "the storage of {path} does not answer, and this libvirt would freeze the guest on it; repair that storage first"
+        )));
     }
     // QEMU wakes a suspended guest during the migration. If libvirt learns of that too late, it waits forever, and the
     // guest hangs. So wake the guest beforehand.

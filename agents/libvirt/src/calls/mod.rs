@@ -11,6 +11,7 @@ mod disks;
 mod faults;
 mod guest;
 mod guest_pause;
+mod hung_image;
 mod list;
 mod migrate;
 mod needs;

@@ -6,6 +6,7 @@
 //! waiting for that QEMU, and do not query it again, so each hung QEMU blocks only one thread.
 
 use super::context::Context;
+use super::hung_image;
 use crate::dispatcher::OpenCall;
 use crate::native;
 use crate::threads::{lock, spawn};
@@ -80,13 +81,16 @@ fn ask_all(context: &Context, open_call: &Arc<OpenCall>, questions: Vec<Question
         }
         let (counted, (sender, answered)) = (Arc::clone(&context.vitals.threads), mpsc::channel());
         let (link, open_call, queue) = (Arc::clone(&context.link), Arc::clone(open_call), Arc::clone(&queue));
+        let (domains, paths) = (Arc::clone(&context.domains), context.paths.clone());
         let begun = spawn("vitals", move || {
             let _counted = counted;
             let Ok(connection) = link.connection_for(&open_call) else { return lock(&queue).clear() };
             for question in std::iter::from_fn(|| lock(&queue).pop()) {
                 let domain = connection.connect().lookup_domain_by_name(&question.name);
+                let would_freeze =
+                    || hung_image::find(connection.connect(), &domains, &paths, &question.name).is_some();
                 let monitor = domain.and_then(|domain| match native::monitor_in_use(&domain)? {
-                    None if threads <= STUCK_MAX => ask(&domain, &question).map(Some),
+                    None if threads <= STUCK_MAX => ask(&domain, &question, would_freeze).map(Some),
                     // A long monitor command may be making progress on a network disk, which the kernel's I/O counters
                     // do not show. Omit the duration, as during a job, so that only the wakeups are judged.
                     Some(_) if question.devices.has_network_disk => Ok(Some(Monitor::Waits { for_ms: None })),
@@ -106,10 +110,19 @@ fn ask_all(context: &Context, open_call: &Arc<OpenCall>, questions: Vec<Question
     answers
 }
 
-fn ask(domain: &Domain, Question { depth, devices, .. }: &Question) -> Result<Monitor, Error> {
+/// `would_freeze` says whether a query for the disk requests would stop the guest.
+fn ask(
+    domain: &Domain,
+    Question { depth, devices, .. }: &Question,
+    would_freeze: impl Fn() -> bool,
+) -> Result<Monitor, Error> {
     let at = if devices.balloon_period.is_some() { native::last_heartbeat(domain)? } else { None };
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let heartbeat = at.map(|at| Heartbeat { at, age: now.saturating_sub(at) });
+    let counts_requests = devices.balloon_period.is_none() || matches!(depth, Depth::All { .. });
+    if counts_requests && would_freeze() {
+        return Ok(Monitor::Busy);
+    }
     // The empty name stands for all disks.
     let requests = || domain.block_stats("").map(|all| all.rd_req.wrapping_add(all.wr_req).cast_unsigned());
     let Depth::All { period } = *depth else {

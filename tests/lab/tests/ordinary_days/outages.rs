@@ -50,12 +50,13 @@ pub(super) fn switch_reboot(site: &Site) -> Result<()> {
 /// Gives each host a second mount, `/mnt/NAME`, which hangs while the process of the unit `NAME` is stopped.
 fn mount_share(site: &Site, name: &str) -> Result<()> {
     site.cluster.lab.hosts().iter().try_for_each(|host| {
-        // With FUSE 3, bindfs has an option of its own for this.
+        // With FUSE 3, bindfs has an option of its own for direct I/O, and takes the subtype from its own name.
         let has_fuse_3 = host.run("ldd /usr/bin/bindfs")?.stdout.contains("libfuse3");
         let direct_io = if has_fuse_3 { "--direct-io" } else { "-o direct_io" };
         host.must(&format!(
             "mkdir -p {SHARED}/{name} /mnt/{name} && {{ test -e /dev/fuse || mknod /dev/fuse c 10 229; }} &&
-             systemd-run --unit={name} bindfs -f -o subtype=glusterfs {direct_io} {SHARED}/{name} /mnt/{name}"
+             ln -sf /usr/bin/bindfs /root/glusterfs &&
+             systemd-run --unit={name} /root/glusterfs -f -o subtype=glusterfs {direct_io} {SHARED}/{name} /mnt/{name}"
         ))?;
         says(host, &format!("findmnt /mnt/{name}"), "fuse")
     })
@@ -73,13 +74,20 @@ pub(super) fn hanging_iso(site: &Site) -> Result<()> {
     says(witness, "belay status", "does not fence the host")?;
     sleep(PAST_TIMEOUT);
     site.works()?;
-    // libvirt hangs at the source when it cleans up after this migration.
-    witness.must(&format!("systemd-run belay migrate vm:{VM} --to {}", witness.name))?;
-    site.has_left(host)?;
+    let migrate = format!("belay migrate vm:{VM} --to {}", witness.name);
+    if host.run("dpkg --compare-versions $(virsh --version) gt 11.3.0")?.ok() {
+        let said = witness.run(&migrate)?.stderr;
+        ensure!(said.contains("install.iso does not answer"), "{migrate}: {said}");
+        site.works()?;
+    } else {
+        // libvirt hangs at the source when it cleans up after this migration.
+        witness.must(&format!("systemd-run {migrate}"))?;
+        site.has_left(host)?;
+    }
     host.must("systemctl kill --signal=CONT isos")?;
     alarm_clears(witness, "storage-hangs")?;
     alarm_clears(witness, "hypervisor-silent")?;
-    witness.must(&format!("virsh change-media {VM} sda --eject --force")).map(drop)
+    site.cluster.host_of(VM)?.must(&format!("virsh change-media {VM} sda --eject --force")).map(drop)
 }
 
 /// The counterpart of the hanging ISO: a VM is down, so its host is fenced, but only after the working guests have
