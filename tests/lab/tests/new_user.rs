@@ -189,12 +189,9 @@ fn modular_work(user: &Session) -> Result<()> {
     third.must("virsh secret-list")?;
     daily_work(user, "virtqemud")?;
     for host in [second, third] {
-        assert_eq!(
-            host.must("journalctl --quiet --unit=libvirtd.service --unit=libvirtd.socket").unwrap().trim(),
-            "",
-            "on {}",
-            host.name
-        );
+        // `belay doctor --fix` asks for a reload of both daemons, which systemd refuses for the inactive one.
+        let journal = host.must("journalctl --quiet --unit=libvirtd.service --unit=libvirtd.socket")?;
+        assert!(journal.lines().all(|line| line.ends_with("because it is inactive.")), "on {}: {journal}", host.name);
     }
     Ok(())
 }
