@@ -111,7 +111,7 @@ pub enum Monitor {
         /// Only with [`Depth::All`].
         disks: Option<DiskRequests>,
     },
-    /// QEMU answers, but the guest is paused, or libvirt has a job on it.
+    /// The guest cannot be judged: it is paused, libvirt has a job on it, or a query would freeze it on a hung image.
     Busy,
     /// libvirt waits for QEMU.
     Waits {

@@ -1,7 +1,8 @@
 //! Keeps Belay's own calls from freezing a guest that has an image on storage that hangs.
 //!
-//! libvirt 12 asks QEMU about all images of a domain when it counts disk requests, and when it begins a migration. QEMU
-//! accesses them in its main loop. So an ISO on a share that hangs would freeze a guest that does not even use it.
+//! With libvirt 12.8, QEMU blocks on such an image when libvirt counts the disk requests or begins a migration, probably
+//! because libvirt also asks for the size of each image. So an ISO on a share that hangs would freeze a guest that does
+//! not even use it.
 
 use crate::domains::Domains;
 use crate::lookup;
@@ -10,7 +11,7 @@ use belay_config::definition::Location;
 use std::path::Path;
 use virt::connect::Connect;
 
-/// The newest libvirt that is known to do both without touching the images: 11.3.
+/// The newest libvirt with which neither call was seen to freeze a guest: 11.3. Those up to 12.7 were not tried.
 const LAST_HARMLESS: u32 = 11_003_000;
 
 /// The path of an image on which those calls would freeze this running domain.
