@@ -4,6 +4,7 @@
 //! everything else passes through unchanged.
 
 mod ceph;
+mod chain;
 mod choices;
 mod cpu;
 mod cpu_model;
@@ -12,6 +13,7 @@ mod disks;
 mod drives;
 mod exclusive;
 mod huge_pages;
+mod layout;
 mod media;
 mod migration;
 mod needs;
@@ -20,6 +22,7 @@ mod pool;
 mod portable;
 mod replaced_image;
 mod signs;
+mod superseded;
 mod values;
 
 use crate::edit::{escaped, replaced};
@@ -30,15 +33,17 @@ use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
 pub use ceph::CephMonitors;
+pub use chain::{Backing, with_confirmed_chains};
 pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
-    ReadyJobs, differ_only_in_disks, known_disks, ready_block_jobs, with_file, with_known_disks, without_chains,
+    ReadyJobs, differ_only_in_disks, disk_element, known_disks, ready_block_jobs, with_file, with_known_disks,
 };
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
-pub use media::{first_media, with_drives_of};
+pub use layout::is_same_xml;
+pub use media::{temporary_media, with_drives_of};
 pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};
 pub use part::{Part, deepest_part};
@@ -46,6 +51,7 @@ pub use pool::Pool;
 pub use portable::{portable, portable_running, without_implicit_watchdog};
 pub use replaced_image::{ReplacedImage, replaced_image};
 pub use signs::SignsOfLife;
+pub use superseded::{first_media, without_chains};
 pub use values::objections;
 
 /// The parsed parts of a definition. Values that the XML leaves for libvirt to choose are `None`.

@@ -3,6 +3,8 @@
 //! The agent does not use `qemu-img` for this, because on hung storage that process could block in the kernel, where it
 //! cannot be killed.
 
+use std::path::{Path, PathBuf};
+
 /// The longest backing chain that libvirt accepts.
 pub(crate) const IMAGES_MAX: usize = 200;
 const MAGIC: &[u8] = b"QFI\xfb";
@@ -16,6 +18,15 @@ pub(crate) struct Header {
     pub(crate) backing_file: Option<String>,
     /// The format of the backing file.
     pub(crate) format: Option<String>,
+}
+
+impl Header {
+    /// The path of the backing file of the `image` that has this header, unless it is on a server. A relative name is
+    /// relative to the directory of the image.
+    pub(crate) fn backing_path(&self, image: &Path) -> Option<PathBuf> {
+        let name = self.backing_file.as_ref().filter(|name| !is_url_or_json(name))?;
+        Some(image.parent().unwrap_or(image).join(name))
+    }
 }
 
 /// Parses the first block of an image. Returns `None` if it is not a qcow2 image.

@@ -4,6 +4,7 @@
 //! was started with. A restart from that definition would use stale images. So `known_disks` records each disk's
 //! original source (`was`) and its current one (`now`), and `with_known_disks` replays the differences.
 
+use super::chain::Chain;
 use super::{Disk, VmDefinition, attribute_of, child, children, disk, text_without, without_devices};
 use crate::edit::replaced;
 use crate::limits::parse_xml;
@@ -12,8 +13,8 @@ use belay_proto::disks::{DiskFacts, KnownDisk};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The children that libvirt adds to a disk while the domain runs. They are not recorded; libvirt probes the backing
-/// chain again at the next start.
+/// The children that `known_disks` leaves out of a disk. The engine calls that function, so members of all releases
+/// must agree on this list.
 const RUNTIME_CHILDREN: [&str; 3] = ["backingStore", "mirror", "alias"];
 
 /// Compares the live XML of a domain (`running`) with the definition that it was started with.
@@ -112,7 +113,7 @@ pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
         let document = parse_xml(xml).ok()?;
         let disks = child(document.root_element(), "devices").into_iter().flat_map(|all| children(all, "disk"));
         let settings = disks.map(|node| {
-            let text = text_without(xml, node, |part| ["source", "backingStore"].contains(&part.tag_name().name()));
+            let text = text_without(xml, node, |part| part.has_tag_name("backingStore"));
             let Disk { target, source, .. } = disk(node);
             ((target, source), text.map(words))
         });
@@ -124,23 +125,22 @@ pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
         })
 }
 
-/// Removes the explicit backing chain of each disk whose image headers name the chain (`names_its_own`), so that
-/// libvirt probes it. `None` if nothing changes.
+/// The `<disk>` with this name in libvirt's XML of a domain, in the form for a definition.
 ///
-/// libvirt writes the chain into the XML at each snapshot. After a block job or a change of file that chain is stale,
-/// and a start with it would corrupt the images. An empty `<backingStore/>` is kept, because it tells libvirt not to
-/// trust the image header.
+/// Unlike the element from [`known_disks`], it has the backing chain, with the secrets of encrypted images. A disk
+/// without a path gets none, because no start could check it against the image headers.
 #[must_use]
-pub fn without_chains(text: &str, names_its_own: impl Fn(&Disk) -> bool) -> Option<String> {
-    let document = parse_xml(text).ok()?;
-    let disks = children(child(document.root_element(), "devices")?, "disk");
-    let chain = |node| {
-        child(node, "backingStore")
-            .filter(|chain| chain.first_element_child().is_some() && names_its_own(&disk(node)))
-            .map(|chain| (chain.range(), ""))
-    };
-    let chains: Vec<_> = disks.filter_map(chain).collect();
-    (!chains.is_empty()).then(|| replaced(text, chains))
+pub fn disk_element(xml: &str, target: &str) -> Option<String> {
+    let document = parse_xml(xml).ok()?;
+    let chain = Chain::all(document.root_element()).find(|chain| chain.disk.target == target)?;
+    let keeps_chain = chain.images.first().is_some_and(|top| top.local().is_some());
+    text_without(xml, chain.node, |part| match part.tag_name().name() {
+        "mirror" => true,
+        "backingStore" => !keeps_chain,
+        // Only the aliases with this prefix are an administrator's.
+        "alias" => !part.attribute("name").is_some_and(|name| name.starts_with("ua-")),
+        _ => false,
+    })
 }
 
 /// Changes the source of a `<disk>` to another file (`file /vms/web1.qcow2`) or device (`block /dev/vg/web1`), and
@@ -240,6 +240,7 @@ mod tests {
         let own = domain(&[file("vda", "/a") + "\n"]);
         assert!(differ_only_in_disks(&own, &domain(&[file("vda", "/a.snap") + "\n", file("vdb", "/b") + "\n"])));
         assert!(!differ_only_in_disks(&own, &own.replace("<driver ", "<driver cache='none' ")));
+        assert!(!differ_only_in_disks(&own, &own.replace("<source ", "<source startupPolicy='optional' ")));
     }
 
     #[test]
@@ -294,21 +295,13 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_that_the_images_name_themselves_is_left_out() {
-        let chain = "<backingStore type='file'><source file='/b'/><backingStore/></backingStore>";
-        let disk = |target: &str, chain: &str| {
-            format!(
-                "<disk type='file'><driver type='qcow2'/><source file='/{target}'/>{chain}<target dev='{target}'/></disk>"
-            )
-        };
-        let domain = |chains: [&str; 2]| {
-            format!("<domain><devices>{}{}</devices></domain>", disk("vda", chains[0]), disk("vdb", chains[1]))
-        };
-        let both = domain([chain, chain]);
-        assert_eq!(without_chains(&both, |disk| disk.target == "vda"), Some(domain(["", chain])));
-        assert_eq!(without_chains(&both, |_| false), None);
-        assert_eq!(without_chains(&domain(["<backingStore/>", ""]), |_| true), None);
-        let restored = with_file(&disk("vda", chain), "file /restored", None).unwrap();
-        assert_eq!(restored, disk("vda", "").replace("'/vda'", "'/restored'"));
+    fn a_chain_stays_with_its_disk_but_not_with_another_file() {
+        let chain = "<backingStore type='file'><source file='/b'><encryption/></source></backingStore>";
+        let with = |parts: &str| file("vda", "/a").replace("<target", &format!("{parts}<target"));
+        let running = domain(&[with(&format!("{chain}<mirror/><alias name='virtio-disk0'/>"))]);
+        assert_eq!(disk_element(&running, "vda"), Some(with(chain)));
+        let remote = running.replace("file='/a'", "protocol='rbd'");
+        assert!(!disk_element(&remote, "vda").unwrap().contains("backingStore"));
+        assert_eq!(with_file(&with(chain), "file /restored", None), Some(file("vda", "/restored")));
     }
 }

@@ -1,6 +1,7 @@
 //! Locates the images of a domain's disks, with the details that another program needs to open them as QEMU would.
 
-use super::{Secret, attribute_of, child, children, disk, secret};
+use super::chain::Chain;
+use super::{Secret, attribute_of, child, children, secret};
 use crate::limits::parse_xml;
 use belay_proto::value::bracketed;
 use roxmltree::Node;
@@ -84,19 +85,14 @@ impl Drive {
         let uuid = child(domain, "uuid").and_then(|uuid| super::canonical(uuid.text()?.trim()));
         let initiator = format!("iqn.2008-11.org.linux-kvm{}", uuid.map(|uuid| format!(":{uuid}")).unwrap_or_default());
         let mut drives = Vec::new();
-        for top in child(domain, "devices").into_iter().flat_map(|devices| children(devices, "disk")) {
-            let read = disk(top);
-            let images = std::iter::successors(Some(top), |image| child(*image, "backingStore"));
-            // A qcow2 image can keep its data in a separate file.
-            let data_file = |image| child(child(image, "source")?, "dataStore");
-            for layer in images.flat_map(|image| std::iter::once(image).chain(data_file(image))) {
-                let format = attribute_of(layer, "driver", "type").or(attribute_of(layer, "format", "type"));
-                drives.extend(Location::of(layer).map(|location| Self {
-                    target: read.target.clone(),
-                    writable: read.writable && (layer == top || Some(layer) == data_file(top)),
-                    shareable: read.shareable,
-                    optional: read.optional,
-                    format: format.unwrap_or("raw").to_owned(),
+        for Chain { disk, images, .. } in Chain::all(domain) {
+            for image in images {
+                drives.extend(Location::of(image.node).map(|location| Self {
+                    target: disk.target.clone(),
+                    writable: disk.writable && image.is_top,
+                    shareable: disk.shareable,
+                    optional: disk.optional,
+                    format: image.format.to_owned(),
                     location,
                     initiator: initiator.clone(),
                 }));

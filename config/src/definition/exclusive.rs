@@ -1,7 +1,8 @@
 //! Lists the images of a domain's writable disks, including their backing files. Belay derives disk claims from them,
 //! which keep two VMs from using the same image.
 
-use super::{Source, attribute_of, child, children, disk, source};
+use super::chain::{Chain, Link};
+use super::{Source, attribute_of, child, children, source};
 use crate::limits::parse_xml;
 use roxmltree::Node;
 
@@ -25,21 +26,16 @@ impl Layer {
     pub fn of_exclusive_disks(xml: &str) -> Vec<Self> {
         let Ok(document) = parse_xml(xml) else { return Vec::new() };
         let mut layers = Vec::new();
-        for top in child(document.root_element(), "devices").into_iter().flat_map(|all| children(all, "disk")) {
-            let read = disk(top);
-            if read.writable {
-                let chain = std::iter::successors(Some(top), |node| child(*node, "backingStore"));
-                // The writes to a transient disk go into a temporary overlay.
-                layers.extend(chain.filter_map(|node| {
-                    Self::read(node, node == top && !read.shareable && child(top, "transient").is_none())
-                }));
-            }
+        for chain in Chain::all(document.root_element()).filter(|chain| chain.disk.writable) {
+            // The writes to a transient disk go into a temporary overlay.
+            let is_only_writer = !chain.disk.shareable && child(chain.node, "transient").is_none();
+            layers.extend(chain.images.iter().filter_map(|image| Self::read(image, is_only_writer && image.is_top)));
         }
         layers
     }
 
-    fn read(node: Node<'_, '_>, writes: bool) -> Option<Self> {
-        let element = child(node, "source")?;
+    fn read(image: &Link<'_, '_>, writes: bool) -> Option<Self> {
+        let element = child(image.node, "source")?;
         // A Unix socket or a loopback address reaches a different server on each host, so it identifies no image.
         let is_local = |name: &str| name == "localhost" || name == "::1" || name.starts_with("127.");
         if children(element, "host").any(|host| host.attribute("name").is_none_or(is_local)) {
@@ -54,15 +50,14 @@ impl Layer {
                 _ => name.to_owned(),
             })
         };
-        let format = attribute_of(node, "driver", "type").or(attribute_of(node, "format", "type"));
         Some(Self {
-            source: source(node, "file")?,
+            source: source(image.node, "file")?,
             servers: children(element, "host")
                 .filter_map(server)
                 .chain(attribute_of(element, "config", "file").map(str::to_owned))
                 .collect(),
             writes,
-            may_have_backing: format == Some("qcow2") && child(node, "backingStore").is_none(),
+            may_have_backing: image.format == "qcow2" && image.is_open_ended(),
         })
     }
 }

@@ -1,30 +1,22 @@
-//! Handles installation media that a domain has only during its first run.
+//! Handles read-only media that a domain has only until it stops.
 //!
-//! `virt-install` starts a domain with an installer or a cloud-init seed, but defines it without one, and deletes the
-//! seed at once. If Belay recorded that medium as a changed disk, the next start would boot the installer again or fail
-//! on the missing file.
+//! `virsh change-media --live` inserts such a medium, and so does `virt-install` for the first run. The file is often
+//! deleted soon afterwards. If Belay recorded it as a changed disk, the next start would boot the installer again, or
+//! fail on the missing file.
 
-use super::{VmDefinition, child, children, disk};
+use super::chain::Chain;
 use crate::edit::replaced;
 use crate::limits::parse_xml;
-use belay_proto::disks::KnownDisk;
-use roxmltree::{Document, Node};
+use roxmltree::Document;
 
-/// The CD-ROM drives that are empty or absent in the definition `text`, but have held the same medium since the cluster
-/// first saw the domain run. `before` is the recorded state of the disks.
+/// The drives of a running domain whose read-only medium is not the one in its `persistent` definition.
 #[must_use]
-pub fn first_media(text: &str, before: &[KnownDisk], running: &str) -> Vec<String> {
-    let Ok(document) = parse_xml(running) else { return Vec::new() };
-    let first = drives(&document).map(disk).filter(|drive| {
-        let now = drive.source.as_ref().map(ToString::to_string);
-        let is_unchanged = |known: &KnownDisk| known.target == drive.target && known.was == now && known.now == now;
-        let lacks_it =
-            |own: VmDefinition| own.disks.iter().all(|own| own.target != drive.target || own.source.is_none());
-        now.is_some()
-            && (before.is_empty() || before.iter().any(is_unchanged))
-            && VmDefinition::read(text).is_ok_and(lacks_it)
+pub fn temporary_media(persistent: &str, running: &str) -> Vec<String> {
+    let (Ok(persistent), Ok(running)) = (parse_xml(persistent), parse_xml(running)) else { return Vec::new() };
+    let differing = drives(&running).filter(|Chain { disk, .. }| {
+        drives(&persistent).all(|next| (&next.disk.target, &next.disk.source) != (&disk.target, &disk.source))
     });
-    first.map(|drive| drive.target).collect()
+    differing.map(|drive| drive.disk.target).collect()
 }
 
 /// The live XML of a domain, with the drives in `targets` reset to what `text` has. `None` if nothing changes.
@@ -34,14 +26,14 @@ pub fn with_drives_of(text: &str, running: &str, targets: &[String]) -> Option<S
         return None;
     }
     let (own, shown) = (parse_xml(text).ok()?, parse_xml(running).ok()?);
-    let place = |document, target: &String| Some(drives(document).find(|node| disk(*node).target == *target)?.range());
+    let place =
+        |document, target: &String| Some(drives(document).find(|drive| drive.disk.target == *target)?.node.range());
     let edits = targets.iter().filter_map(|target| {
         Some((place(&shown, target)?, place(&own, target).and_then(|range| text.get(range)).unwrap_or_default()))
     });
     Some(replaced(running, edits))
 }
 
-fn drives<'a, 'i>(document: &'a Document<'i>) -> impl Iterator<Item = Node<'a, 'i>> {
-    let disks = child(document.root_element(), "devices").into_iter().flat_map(|devices| children(devices, "disk"));
-    disks.filter(|node| node.attribute("device") == Some("cdrom"))
+fn drives<'a, 'i>(document: &'a Document<'i>) -> impl Iterator<Item = Chain<'a, 'i>> {
+    Chain::all(document.root_element()).filter(|chain| chain.is_removable() && !chain.disk.writable)
 }

@@ -1,5 +1,6 @@
 //! The files, directories and devices that a domain needs from its host to start.
 
+use super::chain::{Chain, Link};
 use super::{attribute_of, child, children, path};
 use crate::limits::{XmlError, parse_xml};
 use roxmltree::Node;
@@ -59,9 +60,13 @@ impl Needs {
         let inside = |tag| child(domain, tag).into_iter().flat_map(|node| node.children());
         let (os, devices) = (inside("os"), inside("devices").filter(Node::is_element));
         let mut needs = Self { files: os.flat_map(files_of_os).collect(), ..Self::default() };
+        for chain in Chain::all(domain).filter(|chain| !chain.disk.optional) {
+            needs.disks.extend(images(&chain));
+            let data_files = chain.images.iter().filter(|image| image.is_data_file).filter_map(Link::local);
+            needs.files.extend(data_files.map(|image| NeededFile { what: "data file of a disk", path: image.path }));
+        }
         for device in devices {
             match device.tag_name().name() {
-                "disk" => needs.disks.extend(images(device)),
                 "tpm" => needs.tpm_secrets.extend(encryption(device)),
                 "filesystem" => needs.virtiofsd |= needs_virtiofsd(device),
                 _ => {}
@@ -136,31 +141,11 @@ fn encryption(tpm: Node<'_, '_>) -> Option<String> {
     encryption.attribute("secret").map(str::to_owned)
 }
 
-/// `None` for an empty drive, for a disk that the domain can start without, and for one that is not on this host.
-fn images(disk: Node<'_, '_>) -> Option<DiskImages> {
-    // Only `optional` lets the domain start without the image. `requisite` allows that only for a migration.
-    if child(disk, "source")?.attribute("startupPolicy") == Some("optional") {
-        return None;
-    }
-    let (mut named, mut layer, mut goes_on) = (Vec::new(), Some(disk), false);
-    while let Some(node) = layer {
-        // An empty `<backingStore/>` ends the chain.
-        let Some(image) = image(node) else { break };
-        goes_on = image.format != "raw";
-        named.push(image);
-        layer = child(node, "backingStore");
-        goes_on &= layer.is_none();
-    }
-    let removable = matches!(disk.attribute("device"), Some("cdrom" | "floppy"));
-    (!named.is_empty()).then_some(DiskImages { removable, named, goes_on })
-}
-
-fn image(layer: Node<'_, '_>) -> Option<Image> {
-    let source = child(layer, "source")?;
-    let path = ["file", "dev", "dir"].into_iter().find_map(|key| source.attribute(key))?;
-    // A disk has its format in `<driver>`, and the images below it in `<format>`.
-    let format = ["driver", "format"].into_iter().find_map(|tag| child(layer, tag)?.attribute("type"));
-    Some(Image { path: path.to_owned(), format: format.unwrap_or("raw").to_owned() })
+/// `None` for an empty drive, and for a disk that has no path.
+fn images(chain: &Chain<'_, '_>) -> Option<DiskImages> {
+    let named: Vec<Image> = chain.layers().map_while(|layer| layer.local()).collect();
+    let last = chain.layers().take(named.len()).last()?;
+    Some(DiskImages { removable: chain.is_removable(), named, goes_on: last.is_open_ended() })
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::faults::failed;
 use crate::direct_read::read_block;
 use crate::dispatcher::OpenCall;
 use crate::paths::StorageProber;
-use crate::qcow2::{IMAGES_MAX, header, is_url_or_json};
+use crate::qcow2::{IMAGES_MAX, header};
 use crate::same_storage::{image_id, path_id};
 use belay_config::definition::{Layer, VmDefinition};
 use belay_proto::agent::{Answer, Fault};
@@ -132,8 +132,8 @@ impl Resolved {
                 Err(_) => return self.silent.push(name),
             }
             let image = block.and_then(|block| header(&block)).unwrap_or_default();
-            let Some(next) = image.backing_file.filter(|next| !is_url_or_json(next)) else { return };
-            path = path.parent().unwrap_or(&path).join(next);
+            let Some(next) = image.backing_path(&path) else { return };
+            path = next;
             (name, writes, is_qcow2) = (path.display().to_string(), false, image.format.as_deref() == Some("qcow2"));
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::direct_read::read_block;
 use crate::paths::StorageProber;
-use crate::qcow2::{IMAGES_MAX, header, is_url_or_json};
+use crate::qcow2::{IMAGES_MAX, header};
 use belay_config::definition::Image;
 use belay_proto::text::word;
 use std::io::ErrorKind;
@@ -26,9 +26,7 @@ pub(super) fn problem(paths: &StorageProber, image: &Image) -> Option<String> {
             let text = "is not in the format qcow2, which the definition or another image says: correct that";
             return Some(format!("{} {text}", path.display()));
         };
-        let next = image.backing_file.filter(|next| !is_url_or_json(next))?;
-        // A relative name is relative to the directory of the image that contains it.
-        let next = path.parent().unwrap_or(&path).join(next);
+        let next = image.backing_path(&path)?;
         let found = match read(&next)? {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 let text = "which does not exist: it must be on storage that all hosts share";
@@ -56,7 +54,7 @@ pub(super) fn problem(paths: &StorageProber, image: &Image) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::qcow2::BACKING_FORMAT_EXTENSION;
+    use crate::qcow2::{BACKING_FORMAT_EXTENSION, is_url_or_json};
     use std::fs;
     use std::process::Command;
 
