@@ -81,6 +81,9 @@ pub struct Cluster {
     /// `rm/@reserve_percent`: the share of a host's ordinary memory that is kept for the host itself. If it is
     /// set, huge pages are a limit too.
     pub reserve_percent: Option<u32>,
+    /// `rm/@libvirt_edits`.
+    #[serde(default)]
+    pub libvirt_edits: LibvirtEdits,
     /// `rm/placement`: limits and rules for all services.
     pub placement: Placement,
     /// `rm/vm` and `rm/service` by full name (`vm:web1`, `service:web`).
@@ -221,6 +224,17 @@ pub enum GuestShutdown {
     Recover,
     /// Leave it off until an administrator enables it.
     Stop,
+}
+
+/// What happens when a VM's persistent definition is edited in libvirt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LibvirtEdits {
+    /// An alarm asks an administrator to adopt or revert the edit.
+    #[default]
+    Ask,
+    /// It becomes the cluster's next version.
+    Adopt,
 }
 
 /// What to do when a VM hangs.

@@ -159,6 +159,10 @@ pub enum CallKind {
         name: String,
         /// The definition, verbatim.
         xml: DefinitionText,
+        /// The persistent definition that libvirt is expected to have. If an administrator has changed it meanwhile,
+        /// nothing is defined, and the answer is [`Answer::Definition`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replaces: Option<DefinitionText>,
     },
     /// Undefine a domain in libvirt, unless something else would be lost with it. A running domain keeps running, and
     /// libvirt forgets it when it exits.

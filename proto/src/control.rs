@@ -506,6 +506,9 @@ pub struct DefinitionReply {
     pub text: Option<DefinitionText>,
     /// The other definitions in libvirt, ascending by node.
     pub found: Vec<FoundDefinition>,
+    /// Whether the active definition has edits that were adopted automatically, and that a revert would take back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub edited: bool,
 }
 
 /// A definition in libvirt that differs from the active one.
@@ -520,6 +523,9 @@ pub struct FoundDefinition {
     /// What would be lost if it were adopted, in words: a newer version of the definition, or writes to a disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loses: Option<String>,
+    /// Whether only the running domain has it, and it ends with that domain unless it is adopted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub temporary: bool,
 }
 
 /// Parameters of `Domain`.

@@ -202,9 +202,31 @@ pub enum EntryPayload {
         version: u64,
         /// libvirt's definition, if it differs.
         text: Option<DefinitionText>,
-        /// The text is that of the running domain, and lacks what the cluster's definition has gained since its start.
+        /// The text is based on an older version, and lacks what the cluster's definition has gained since.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         outdated: bool,
+        /// Only the running domain has the change, and the cluster adopts edits. So the change ends with that domain.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        live: bool,
+    },
+    /// An administrator has edited the active version of a VM's definition in the proposer's libvirt.
+    Edited {
+        /// The VM.
+        vm: ServiceName,
+        /// The version that was edited.
+        version: u64,
+        /// libvirt's persistent definition.
+        text: DefinitionText,
+        /// The claims of its disks, if the edit adds a disk.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        claims: Option<DiskClaims>,
+    },
+    /// A VM that was running before it was protected runs with another definition than the one for its next start.
+    StartedWith {
+        /// The VM.
+        vm: ServiceName,
+        /// The definition of the running domain.
+        text: DefinitionText,
     },
     /// An edit of a VM in the proposer's libvirt was lost without being reverted, so the cluster keeps it aside.
     SetAside {

@@ -16,7 +16,7 @@ pub(crate) fn first_configuration(name: &str, host: &HostFacts) -> Result<String
     let empty = format!(
         "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
          <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
-         <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\">\n  </rm>\n</cluster>\n"
+         <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\" libvirt_edits=\"adopt\">\n  </rm>\n</cluster>\n"
     );
     edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
 }
@@ -27,6 +27,7 @@ mod tests {
     use crate::shared::config::fallback::{accept_bmc_only, use_watchdog};
     use crate::shared::config::witness;
     use belay_config::edit::Edit;
+    use belay_config::model::LibvirtEdits;
     use belay_config::{means_the_same, template};
 
     fn host(number: u8) -> HostFacts {
@@ -47,7 +48,7 @@ mod tests {
             assert_eq!(reading.render(false), "", "{text}");
             let cluster = reading.cluster.expect("a cluster");
             assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
-            assert_eq!(cluster.reserve_percent, Some(5));
+            assert_eq!((cluster.reserve_percent, cluster.libvirt_edits), (Some(5), LibvirtEdits::Adopt));
             text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
         }
     }

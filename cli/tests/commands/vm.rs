@@ -66,8 +66,9 @@ fn a_vm_with_a_path_gets_its_definition_from_the_cluster_instead() {
 
 /// A cluster whose libvirt on node2 has another definition.
 fn changed_in_libvirt() -> Script {
-    let found = FoundDefinition { node: NodeId(2), text: xml(2).into(), reverted: false, loses: None };
-    let definition = DefinitionReply { version: 4, text: Some(xml(1).into()), found: vec![found] };
+    let found =
+        FoundDefinition { node: NodeId(2), text: xml(2).into(), reverted: false, loses: None, temporary: false };
+    let definition = DefinitionReply { version: 4, text: Some(xml(1).into()), found: vec![found], edited: false };
     Script { definition, ..Script::new(alpha()) }
 }
 

@@ -234,6 +234,9 @@ rows! { Cluster {
     /// setting, Belay treats all VMs as new: it adopts those that are running, and starts the others unless they have
     /// `autostart="0"`.
     "disabled": Switch(Same);
+    /// What happens to [an edit of a VM](definitions.md#edit-a-vm) with `virsh`, virt-manager or Cockpit. `adopt`: it becomes
+    /// the cluster's next version of the definition. `ask`: an alarm asks you to adopt or revert it. `belay init` sets `adopt`.
+    "libvirt_edits" new inherited: Words(&["ask", "adopt"], "write adopt to let edits in libvirt take effect, or ask") => libvirt_edits;
     /// The default `migration_uri` for all VMs. `belay init` sets it to `qemu+tls://%s/system`.
     "migration_uri" new inherited: Text;
     /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.

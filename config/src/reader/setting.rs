@@ -3,8 +3,8 @@
 use super::attribute::{Attribute, Kind, OldMeaning};
 use super::findings::{Findings, quoted};
 use crate::model::{
-    Balance, BmcOnly, DefinitionWriters, DependMode, GuestHang, GuestShutdown, Migration, OnBadHealth, OnShutdown,
-    Recovery, UnprovenFencing, WatchdogUse, WitnessUse,
+    Balance, BmcOnly, DefinitionWriters, DependMode, GuestHang, GuestShutdown, LibvirtEdits, Migration, OnBadHealth,
+    OnShutdown, Recovery, UnprovenFencing, WatchdogUse, WitnessUse,
 };
 use belay_proto::value::{self, ValueError};
 use belay_proto::{Protocol, Span};
@@ -52,7 +52,7 @@ settings!(bool: |row, value, findings| switch(row, value, findings));
 settings!(Span: |_row, value, findings| span(value, findings));
 settings!(u32: |row, value, findings| number(row, value, findings)?.try_into().ok());
 settings!(u64: |row, value, findings| number(row, value, findings));
-settings!(Balance, BmcOnly, DefinitionWriters, DependMode, GuestHang, GuestShutdown, Migration, OnBadHealth, OnShutdown, UnprovenFencing, Recovery, WatchdogUse, WitnessUse: |row, value, findings| {
+settings!(Balance, BmcOnly, DefinitionWriters, DependMode, GuestHang, GuestShutdown, LibvirtEdits, Migration, OnBadHealth, OnShutdown, UnprovenFencing, Recovery, WatchdogUse, WitnessUse: |row, value, findings| {
     serde::Deserialize::deserialize(StrDeserializer::<Error>::new(word(row, value, findings)?)).ok()
 });
 settings!(&'static str: |row, value, findings| word(row, value, findings));

@@ -74,6 +74,8 @@ pub(super) fn service(what: &EntryPayload) -> Option<&str> {
         EntryPayload::Request { request, .. } => request.service().map(|name| name.as_str()),
         EntryPayload::Outcome { service, .. } | EntryPayload::Observation { service, .. } => Some(service.as_str()),
         EntryPayload::FoundDefinition { vm, .. }
+        | EntryPayload::Edited { vm, .. }
+        | EntryPayload::StartedWith { vm, .. }
         | EntryPayload::SetAside { vm, .. }
         | EntryPayload::Choices { vm, .. }
         | EntryPayload::Disks { vm, .. }

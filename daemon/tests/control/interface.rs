@@ -113,8 +113,14 @@ fn replies_match_the_declared_types() {
     last.service = None;
     replies("Events", &EventsReply { events: vec![last] }).unwrap();
     let text: DefinitionText = "<domain/>".into();
-    let found = vec![FoundDefinition { node: NodeId(1), text: text.clone(), reverted: false, loses: Some("x".into()) }];
-    replies("Definition", &DefinitionReply { version: 1, text: Some(text), found }).unwrap();
+    let found = vec![FoundDefinition {
+        node: NodeId(1),
+        text: text.clone(),
+        reverted: false,
+        loses: Some("x".into()),
+        temporary: true,
+    }];
+    replies("Definition", &DefinitionReply { version: 1, text: Some(text), found, edited: true }).unwrap();
     let (versions, edited) = (vec![KeptVersion { version: 1, time: Timestamp(1) }], Some(Timestamp(2)));
     replies("Versions", &VersionsReply { folder: "/f".into(), versions, edited, protocol: Protocol::TRUST }).unwrap();
     replies("Backup", &belay_proto::backup::SavedCluster::default()).unwrap();

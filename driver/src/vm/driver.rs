@@ -101,8 +101,8 @@ impl VmDriver {
         // This must precede the outcomes of jobs that finish in this step. The cluster accepts a VM's final TPM state
         // and other local state only until it learns that the VM has stopped.
         self.out.extend(self.local_state.reports().into_iter().map(VmAction::Report));
-        if self.definitions.release() {
-            self.start_jobs();
+        if self.definitions.release(now) {
+            self.start_jobs(now);
         }
         self.run_jobs(now);
         self.run_timers(now);
@@ -114,10 +114,10 @@ impl VmDriver {
         self.out.extend(std::iter::from_fn(|| self.monitor.next_report()).map(VmAction::Report));
         for action in &mut self.out {
             if let VmAction::Call(Call { question: Request::Agent(what), .. }) = action {
-                self.definitions.add_choices(what);
-                if let CallKind::Start { name, .. } = what {
-                    self.definitions.note_start(name);
+                if let CallKind::Start { name, xml, .. } = what {
+                    self.definitions.note_start(name, xml);
                 }
+                self.definitions.add_choices(what);
             }
         }
         std::mem::take(&mut self.out)
@@ -127,7 +127,7 @@ impl VmDriver {
     #[must_use]
     pub fn wake_at(&self) -> Moment {
         let jobs = self.jobs.values().filter_map(Job::due).chain(self.guests.wake_at());
-        jobs.chain(self.retry_dropped_at).chain([self.definitions.next_check]).fold(self.monitor.wake_at(), Moment::min)
+        jobs.chain(self.retry_dropped_at).chain([self.definitions.wake_at()]).fold(self.monitor.wake_at(), Moment::min)
     }
 
     fn assign(&mut self, now: Moment, assignments: Assignments) {
@@ -158,7 +158,7 @@ impl VmDriver {
             self.wake_job(now, &service, WakeCause::StatusChanged);
         }
         if !has_same_tasks {
-            self.start_jobs();
+            self.start_jobs(now);
         }
     }
 
@@ -294,17 +294,14 @@ impl VmDriver {
     }
 
     /// Starts a job for each listed piece of work that is not done and whose service has no job.
-    fn start_jobs(&mut self) {
+    fn start_jobs(&mut self, now: Moment) {
         for task in &self.tasks {
             let id = &task.id;
             if self.jobs.contains_key(&id.service) || already_done(&self.done, id) || self.postponed.contains(id) {
                 continue;
             }
             let uri = task.service.kind.agent_uri().unwrap_or(&self.settings.hypervisor);
-            if matches!(id.kind, Kind::Start | Kind::Probe)
-                && self.agents.get(uri).is_some_and(|up| *up)
-                && self.definitions.holds_back(&id.service)
-            {
+            if self.agents.get(uri).is_some_and(|up| *up) && self.definitions.holds_back(now, id) {
                 continue;
             }
             self.monitor.job_began(&id.service);
@@ -366,7 +363,7 @@ impl VmDriver {
             self.postponed.insert(job.id().clone());
         }
         self.monitor.job_ended(now, ended);
-        self.start_jobs();
+        self.start_jobs(now);
     }
 
     /// Runs the timers that are due.
@@ -376,7 +373,7 @@ impl VmDriver {
         if self.retry_dropped_at.is_some_and(|at| at <= now) {
             self.retry_dropped_at = None;
             self.postponed.clear();
-            self.start_jobs();
+            self.start_jobs(now);
         }
         self.run_jobs(now);
         if self.definitions.sweep_if_due(now) {

@@ -128,15 +128,17 @@ impl Node {
         let vm = &self.state().resolve_name(vm);
         self.state().service(vm)?;
         let Some(definition) = self.state().definition(vm) else { return Some(DefinitionReply::default()) };
-        let reverted = definition.found.iter().filter(|(_, found)| found.reverted).map(|(node, found)| (*node, found));
-        let found = definition.undecided().chain(reverted).map(|(node, found)| FoundDefinition {
+        let others = definition.found.iter().filter(|(_, found)| found.reverted || found.is_temporary);
+        let found = definition.undecided().chain(others.map(|(node, found)| (*node, found)));
+        let found = found.map(|(node, found)| FoundDefinition {
             node,
             text: found.text.clone(),
             reverted: found.reverted,
             loses: definition.lost_by(found),
+            temporary: found.is_temporary,
         });
         let (version, text) = (definition.version, definition.text.clone());
-        Some(DefinitionReply { version, text, found: found.collect() })
+        Some(DefinitionReply { version, text, found: found.collect(), edited: definition.before_edits.is_some() })
     }
 
     /// Why a service is in its present state, from this host's copy of the state.

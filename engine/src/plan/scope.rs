@@ -39,6 +39,8 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | EntryPayload::Observation { .. }
         | EntryPayload::Request { request: Request::Service(_), .. }
         | EntryPayload::FoundDefinition { .. }
+        | EntryPayload::Edited { .. }
+        | EntryPayload::StartedWith { .. }
         | EntryPayload::SetAside { .. }
         | EntryPayload::Choices { .. }
         | EntryPayload::Disks { .. }

@@ -6,6 +6,7 @@ use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, why_not_replicated};
 use crate::state::services::guest_pause::GuestPause;
 use crate::state::services::record::ServiceRecord;
+use belay_config::model::LibvirtEdits;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::text::{clean, word};
 use belay_proto::{ServiceName, Timestamp};
@@ -78,9 +79,15 @@ pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_
             } else {
                 format!("{vm} starts without a change that was made in libvirt on {host_name}")
             };
+            let setting = match overview.context.libvirt_edits() {
+                Some(LibvirtEdits::Ask) if !in_file => {
+                    ". With libvirt_edits=\"adopt\" in <rm>, edits take effect at once"
+                }
+                _ => "",
+            };
             AlarmKind::DefinitionDiffers.alarm(format!(
                 "{what}: {differences}. Run belay vm diff {name} to see the change, then belay vm adopt {name} to keep \
-                 it, or belay vm revert {name} to discard it"
+                 it, or belay vm revert {name} to discard it{setting}"
             ))
         };
         Some(alarm.on([host_name]).of([vm]))

@@ -1,11 +1,12 @@
 //! The libvirt domain definitions that the cluster stores, and drift between those and what libvirt has on each host.
 //!
 //! Hosts start a VM from its active definition. An administrator can still change a VM directly in libvirt. The host
-//! then reports the differing definition, and the administrator adopts or reverts it. Belay changes a definition by
-//! itself only to follow changes of its disks (`definitions/disks.rs`), and to import that of a running VM for which
-//! the cluster has none.
+//! then reports the differing definition, and either the cluster adopts it (`definitions/edits.rs`), or the
+//! administrator adopts or reverts it. Belay also follows the changes of a VM's disks (`definitions/disks.rs`), and
+//! imports the definition of a running VM for which the cluster has none.
 
 mod disks;
+mod edits;
 mod losses;
 mod rename;
 mod set_aside;
@@ -72,6 +73,17 @@ pub struct Definition {
     /// Its name before a rename, which libvirt on some hosts may still be using.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former_name: Option<ServiceName>,
+    /// The text before the edits that the cluster has adopted by itself. `belay vm revert` goes back to it, until an
+    /// administrator sets a version or the VM is started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub before_edits: Option<DefinitionText>,
+}
+
+/// What a host says about a differing definition that it reports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ChangeScope {
+    pub(super) is_outdated: bool,
+    pub(super) is_live: bool,
 }
 
 /// A definition in libvirt that differs from the active one.
@@ -86,6 +98,9 @@ pub struct FoundDefinition {
     /// What has happened since it was made.
     #[serde(default, skip_serializing_if = "Missed::is_nothing")]
     pub missed: Missed,
+    /// Only the running domain has it. It needs no decision and ends with that domain, but it can be adopted until then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_temporary: bool,
 }
 
 impl Definitions {
@@ -130,6 +145,7 @@ impl Definitions {
             let stays_in_file = keeps_changes && service.is_some() && record.text.is_none();
             if service.and_then(in_cluster).is_none() && !stays_in_file {
                 (record.text, record.found, record.set_aside) = (None, BTreeMap::new(), Vec::new());
+                record.before_edits = None;
             }
             if service.is_none() {
                 record.disks = KnownDisks::default();
@@ -211,6 +227,7 @@ impl DefinitionEditor<'_> {
             return self.answer(id, Code::Invalid, reason);
         }
         if former == Some(text) {
+            self.definitions.records.get_mut(vm).into_iter().for_each(|record| record.before_edits = None);
             return self.answer(id, Code::Success, format!("version {present} has this text already"));
         }
         let is_found = record.is_some_and(|record| record.found.values().any(|found| found.text == *text));
@@ -224,14 +241,24 @@ impl DefinitionEditor<'_> {
     pub(super) fn revert_definition(&mut self, id: &RequestId, by: &str, vm: &ServiceName) {
         let in_file = self.keeps_changes_besides_file(vm);
         let can_revert = |record: &&mut Definition| {
-            !record.set_aside.is_empty() || !record.found.is_empty() && (record.text.is_some() || in_file)
+            record.before_edits.is_some()
+                || !record.set_aside.is_empty()
+                || !record.found.is_empty() && (record.text.is_some() || in_file)
         };
         let Some(record) = self.definitions.records.get_mut(vm).filter(can_revert) else {
             let reason = "no host has reported another definition than the one in force";
             return self.answer(id, Code::Success, reason);
         };
+        // An administrator who answers an alarm means that change, and not the edits that took effect before it.
+        let has_alarm = record.undecided().next().is_some();
         record.found.values_mut().for_each(|found| found.reverted = true);
         record.set_aside.clear();
+        let mut reason = String::new();
+        if let Some(text) = record.before_edits.take_if(|_| !has_alarm) {
+            let before = record.version;
+            let (now, name) = (self.set_definition(vm, &text, by), word(vm.name()));
+            reason = format!("version {now} takes back the edits in libvirt; see: belay vm diff {name} {before} {now}");
+        }
         let waits = self.services.get(vm).is_some_and(|service| service.needs_host());
         if waits && self.context.has(FeatureGate::LeftImagesHoldStarts) {
             // The change may be the reason why its starts have failed.
@@ -240,7 +267,7 @@ impl DefinitionEditor<'_> {
         self.services.refresh_on_hosts(vm);
         let text = format!("{by} decided to keep the definition in force");
         self.change(vm, |service| service.note(EventName::DefinitionReverted, text, Cause::Before));
-        self.answer(id, Code::Success, "");
+        self.answer(id, Code::Success, reason);
     }
 
     /// A host reports that libvirt has a definition which differs from the active one. `None` means that it no longer
@@ -251,7 +278,7 @@ impl DefinitionEditor<'_> {
         vm: &ServiceName,
         version: u64,
         text: Option<&DefinitionText>,
-        outdated: bool,
+        scope: ChangeScope,
     ) {
         let present = self.definitions.records.get(vm).map_or(0, |record| record.version);
         // Ignore a comparison with an outdated version. The host compares again once it has the current one.
@@ -285,17 +312,26 @@ impl DefinitionEditor<'_> {
             None if in_file => format!("on {host_name}, libvirt has another definition than its file"),
             None => format!("libvirt on {host_name} has a definition, and the cluster has none"),
         };
-        let mut found = FoundDefinition { text: text.clone(), differences, reverted: false, missed: Missed::default() };
+        let is_temporary = scope.is_live && self.context.adopts_edits();
+        let mut found = FoundDefinition {
+            text: text.clone(),
+            differences,
+            reverted: false,
+            missed: Missed::default(),
+            is_temporary,
+        };
         let record = self.definitions.records.entry(vm.clone()).or_default();
         // The text continues an earlier change if it was edited again on the same host, or if a migration brought it.
-        let edited_again = record.found.get(&from).filter(|older| !older.reverted);
+        let edited_again = record.found.get(&from).filter(|older| !older.reverted && !older.is_temporary);
         let moved = || record.undecided().find(|(host, older)| older.is_same(&found, *host != from));
         found.missed = edited_again.or_else(|| Some(moved()?.1)).map(|older| older.missed).unwrap_or_default();
-        found.missed.version |= outdated;
+        found.missed.version |= scope.is_outdated;
         record.set_aside.retain(|(host, older)| !older.is_same(&found, *host != from));
         record.found.insert(from, found);
         self.services.refresh_on_hosts(vm);
-        self.change(vm, |service| service.observe(from, EventName::DefinitionDiffers, note, Cause::Before));
+        if !is_temporary {
+            self.change(vm, |service| service.observe(from, EventName::DefinitionDiffers, note, Cause::Before));
+        }
     }
 
     /// Records the values that libvirt chose for a VM, as reported by the host that runs it.
@@ -316,6 +352,7 @@ impl DefinitionEditor<'_> {
         let record = self.definitions.records.entry(vm.clone()).or_default();
         let former = record.text.replace(text.clone());
         record.version += 1;
+        record.before_edits = None;
         (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
         let owner = self.services.get(vm).and_then(|service| service.phase.owner());
         // Older members assume that a text from the owner's libvirt is the one that the VM is running with. It may in
@@ -376,6 +413,6 @@ fn differences(own: &str, found: &str) -> String {
 
 belay_proto::since! {
     struct Definitions { FIRST: records, changed; }
-    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; }
-    struct FoundDefinition { FIRST: text, differences, reverted; V0_5: missed; }
+    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; V0_5: before_edits; }
+    struct FoundDefinition { FIRST: text, differences, reverted; V0_5: missed, is_temporary; }
 }

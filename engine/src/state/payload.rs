@@ -3,6 +3,7 @@
 //! This is the first step of [`State::apply`]. The plans and the guards run between [`State::open_entry`] and
 //! [`State::close_entry`].
 
+use super::definitions::ChangeScope;
 use super::guard::Evidence;
 use super::journal::RecordedEvent;
 use super::services::record::ServiceRecord;
@@ -43,6 +44,7 @@ impl State {
                 self.change(service, |service| service.apply_outcome(entry.from, *epoch, outcome));
                 if has_started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
                     self.definitions.note_missed_start(service);
+                    self.definitions.note_edits_in_use(service);
                 }
             }
             EntryPayload::Observation { service, epoch, seen } => {
@@ -83,9 +85,14 @@ impl State {
             EntryPayload::Networks(domains) => self.services.note_networks(entry.from, domains),
             EntryPayload::TapPutBack(tap) => membership::health::note_tap(&mut self.context, entry.from, tap),
             EntryPayload::Delays(delays) => self.membership.note_delays(entry.from, self.context.time, *delays),
-            EntryPayload::FoundDefinition { vm, version, text, outdated } => {
-                self.edit_definitions().apply_found_definition(entry.from, vm, *version, text.as_ref(), *outdated);
+            EntryPayload::FoundDefinition { vm, version, text, outdated, live } => {
+                let scope = ChangeScope { is_outdated: *outdated, is_live: *live };
+                self.edit_definitions().apply_found_definition(entry.from, vm, *version, text.as_ref(), scope);
             }
+            EntryPayload::Edited { vm, version, text, claims } => {
+                self.apply_edit(entry.from, vm, *version, text, claims.as_ref());
+            }
+            EntryPayload::StartedWith { vm, text } => self.apply_started_with(entry.from, vm, text),
             EntryPayload::SetAside { vm, text } => {
                 self.edit_definitions().apply_set_aside(entry.from, vm, text.as_ref())
             }

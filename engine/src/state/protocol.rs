@@ -37,15 +37,9 @@ impl State {
         }
         if gains(FeatureGate::LocalStateFollows) {
             self.services.guess_where_they_ran();
-            self.services.refresh_all_on_hosts();
         }
-        if gains(FeatureGate::VmsComeBackAsTheyWere)
-            || gains(FeatureGate::GuestsAreWatched)
-            || gains(FeatureGate::DisksAreClaimed)
-            || gains(FeatureGate::HardwareCounts)
-        {
-            self.services.refresh_all_on_hosts();
-        }
+        // What the hosts are told about a service depends on the protocol.
+        self.services.refresh_all_on_hosts();
         self.context.protocol = known;
         self.services.rebuild_index(&self.context);
         if gains(FeatureGate::ServicesRun) {

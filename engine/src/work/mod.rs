@@ -234,8 +234,16 @@ pub struct AssignedDefinition {
     pub ended_here: bool,
     /// Whether the VM has been off on purpose since it last ran, so that its next start is no recovery.
     pub has_rested: bool,
-    /// If it has, and this host is starting it: the changes in libvirt on any host that await a decision.
+    /// If this host owns it: the changes in libvirt on any host that await a decision.
     pub undecided: Vec<DefinitionText>,
+    /// Whether the VM runs on this host, or ran here last.
+    pub is_last_host: bool,
+    /// Whether the cluster adopts edits of the persistent definition by itself.
+    pub adopts_edits: bool,
+    /// If it does, the block device of the witness, which an edit must not give to the VM.
+    pub witness: Option<String>,
+    /// Whether the cluster has not seen the VM's disks yet, and can record that it runs with another definition.
+    pub takes_started_with: bool,
     /// The values that libvirt filled in where the definition leaves something open. `None` before protocol 12.
     pub choices: Option<belay_proto::definition::Choices>,
     /// The VM's name before a rename, which libvirt may still use.

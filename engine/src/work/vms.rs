@@ -24,13 +24,14 @@ pub(super) fn assigned_definition(
     configured: Option<&Service>,
 ) -> Option<AssignedDefinition> {
     let (vm, definitions, context) = (configured?.kind.vm()?, state.definitions(), state.overview().context);
-    let define = service.host_history.ran_on == Some(me) || service.phase.may_run_on(me);
+    let is_last_host = service.host_history.ran_on == Some(me);
+    let define = is_last_host || service.phase.may_run_on(me);
     let record = definitions.get(name);
     let found = record.and_then(|record| record.found.get(&me));
     let sets_aside = context.has(FeatureGate::VmsComeBackAsTheyWere);
     let has_rested = service.host_history.has_rested;
     let undecided = match record {
-        Some(record) if has_rested && service.phase.owner() == Some(me) => {
+        Some(record) if service.phase.owner() == Some(me) => {
             record.changes_that_hold_starts().map(|change| change.text.clone()).collect()
         }
         _ => Vec::new(),
@@ -38,6 +39,7 @@ pub(super) fn assigned_definition(
     let own = AssignedDefinition {
         has_rested,
         undecided,
+        is_last_host,
         version: record.map_or(0, |record| record.version),
         lists_are_old: !define && service.host_history.snapshots_on.is_some_and(|host| host != me),
         disks: service.host_history.ran_on.map(|_| definitions.disks(name)),
@@ -75,11 +77,17 @@ pub(super) fn assigned_definition(
     let shares_tpm =
         context.has(FeatureGate::SharedTpmsAreDefinedEverywhere) && state.local_state().has_shared_tpm(name);
     let had_it = service.started_with.is_none() && record.is_some_and(|record| Some(record.since) < service.transition);
+    let adopts_edits = context.adopts_edits();
+    let witness =
+        if adopts_edits && is_last_host { context.cluster().and_then(|config| config.witness_device()) } else { None };
     Some(AssignedDefinition {
+        adopts_edits,
+        witness: witness.map(str::to_owned),
+        takes_started_with: context.has(FeatureGate::EditsTakeEffect) && definitions.disks(name).is_empty(),
         text: record.and_then(|record| record.text.clone()),
         started_with: service.started_with.clone(),
         define: vm.define || define || shares_tpm,
-        ended_here: sets_aside && had_it && service.host_history.ran_on == Some(me) && service.phase.owner().is_none(),
+        ended_here: sets_aside && had_it && is_last_host && service.phase.owner().is_none(),
         former_name: record.and_then(|record| record.former_name.clone()),
         ..own
     })

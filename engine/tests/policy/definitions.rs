@@ -1,5 +1,7 @@
 //! Definitions of VMs that the cluster keeps.
 
+mod edits;
+
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
 use belay_config::definition::with_known_disks;
 use belay_engine::state::State;
@@ -42,7 +44,7 @@ fn define(cluster: &mut Cluster, text: DefinitionText, replaces: u64) -> Verdict
 }
 
 fn found(cluster: &mut Cluster, on: NodeId, version: u64, text: Option<DefinitionText>) {
-    cluster.apply(on, EntryPayload::FoundDefinition { vm: a(), version, text, outdated: false });
+    cluster.apply(on, EntryPayload::FoundDefinition { vm: a(), version, text, outdated: false, live: false });
 }
 
 /// The text with which this host is told to start the VM.
@@ -455,7 +457,7 @@ fn a_failover_ignores_a_replaced_image_and_marks_the_change() {
     cluster.view(&[TWO, THREE]);
     cluster.pass(10).fenced(ONE, 1);
     let owner = cluster.record().phase.owner().unwrap();
-    assert_eq!((starts_with(&cluster.state, owner), told(&cluster.state, owner).undecided), (Some(on("/a")), vec![]));
+    assert_eq!((starts_with(&cluster.state, owner), told(&cluster.state, owner).has_rested), (Some(on("/a")), false));
     assert_eq!(missed(&cluster), [(false, false)]);
     cluster.ends(owner, WorkOutcome::Started);
     assert_eq!(missed(&cluster), [(false, true)]);

@@ -251,7 +251,7 @@ Vm {
     DefinitionDiffers "definition-differs" "A VM's definition in libvirt differs from the cluster's"
         ["belay vm diff SERVICE", "belay vm adopt SERVICE", "belay vm revert SERVICE"]
         "Someone has changed the VM in libvirt, for example with `virsh edit` or `virt-manager`. Review the difference, and then \
-         [adopt or revert the change](definitions.md#edit-a-vm). If the VM restarts or fails over before you adopt the change, it \
+         [adopt or revert the change](definitions.md#edits-that-wait-for-you). If the VM restarts or fails over before you adopt the change, it \
          starts without it."
 }
 Host {

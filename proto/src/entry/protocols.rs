@@ -15,7 +15,7 @@ crate::since! {
             Unresponsive { kind, boot, running, reason }, Store { trouble }, CorosyncFile(file),
             CorosyncRead { text, trouble }, Facts { kind, host, domains }, Delays(delays),
             StorageHangs { kind, domains; V0_4: other_files }, Checked { round, found },
-            FoundDefinition { vm, version, text; V0_5: outdated },
+            FoundDefinition { vm, version, text; V0_5: outdated, live },
             DevicesChecked { problems; V0_4: version }, FenceOutcome { victim, attempt, outcome },
             SignOfLife { victim, attempt, sign }, Watchdog { asked, timeout }, WasReset { reason }, Leave { how },
             RingRuns, Silent { node, incarnation }, Tick;
@@ -26,6 +26,7 @@ crate::since! {
             SetAside { vm, text }, Choices { vm, choices };
         V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims }, Addresses(addresses), ResourceAgent { is_dead },
             Witness(report);
+        V0_5: Edited { vm, version, text, claims }, StartedWith { vm, text };
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }

@@ -174,6 +174,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
         shape.watch_closely();
     }
     shape.keeps_definitions = options.definitions || extras.contains(&Extra::Definitions);
+    shape.adopts_edits = shape.keeps_definitions && Rng::new(seed ^ 0xed17).chance(50);
     shape.fabric_fencing = options.switch || extras.contains(&Extra::Switch) && !shape.two_node;
     shape.quorum_device = shape.two_node && extras.contains(&Extra::QuorumDevice);
     if !options.cut.without.contains(WATCHDOGS) && !shape.fabric_fencing {

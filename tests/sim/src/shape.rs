@@ -128,6 +128,8 @@ pub struct ClusterSpec {
     pub domains: String,
     /// The cluster keeps the definitions of its VMs.
     pub keeps_definitions: bool,
+    /// It adopts their edits in libvirt by itself.
+    pub adopts_edits: bool,
     /// The `placement` element as XML.
     pub placement: String,
     /// The votes of each host. Empty if each has one.
@@ -164,6 +166,7 @@ impl ClusterSpec {
             node_attributes: String::new(),
             domains: String::new(),
             keeps_definitions: false,
+            adopts_edits: false,
             placement: String::new(),
             votes: BTreeMap::new(),
             quorum: 0,
@@ -249,7 +252,8 @@ impl ClusterSpec {
         if self.fabric_fencing {
             devices.push_str("    <fencedevice name=\"switch\" agent=\"fence_sim\"/>\n");
         }
-        let _ = writeln!(text, "  </clusternodes>\n  <fencedevices>\n{devices}  </fencedevices>\n  <rm>");
+        let edits = if self.adopts_edits { " libvirt_edits=\"adopt\"" } else { "" };
+        let _ = writeln!(text, "  </clusternodes>\n  <fencedevices>\n{devices}  </fencedevices>\n  <rm{edits}>");
         text.push_str("    <failoverdomains>\n");
         for vm in self.all().filter(|vm| !vm.restricted_to.is_empty()) {
             let _ = writeln!(text, "      <failoverdomain name=\"only-{}\" restricted=\"1\">", vm.name);

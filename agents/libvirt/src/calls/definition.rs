@@ -61,12 +61,14 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
         // `virsh start` would restore that memory on top of them.
         domain.managed_save_remove(0)?;
     }
+    // Read this one first. After a snapshot between the two calls, it would otherwise seem to replace the running image.
+    let next_start = persistent.then(|| for_next_start(domain)).transpose()?.map(DefinitionText::from);
     // `MIGRATABLE` omits what libvirt adds at run time. Do not combine it with `INACTIVE`, which gives the definition
     // for the next start; libvirt keeps that even after the domain was undefined.
     let live = virt_sys::VIR_DOMAIN_XML_MIGRATABLE | virt_sys::VIR_DOMAIN_XML_SECURE;
     let running = domain.is_active()?.then(|| domain.xml_desc(live)).transpose()?;
     Ok(DomainDefinition {
-        persistent: persistent.then(|| for_next_start(domain)).transpose()?.map(DefinitionText::from),
+        persistent: next_start,
         running: running.map(|text| portable_running(text).into()),
         // Some drivers support neither managed save nor snapshots.
         saved: persistent && domain.has_managed_save(0).unwrap_or(false),
@@ -91,19 +93,45 @@ pub(super) fn for_next_start(domain: &Domain) -> Result<String, Error> {
     Ok(portable(domain.xml_desc(flags)?, migratable))
 }
 
-pub(super) fn define(context: &Context, open_call: &Arc<OpenCall>, name: &str, xml: &str) -> Result<Answer, Fault> {
+pub(super) fn define(
+    context: &Context,
+    open_call: &Arc<OpenCall>,
+    name: &str,
+    xml: &str,
+    replaces: Option<&str>,
+) -> Result<Answer, Fault> {
     VmDefinition::read_of(name, xml).map_err(|error| refused(&error))?;
     let session = context.session(open_call)?;
     let lists = context.domains.local_state.as_ref().map(|local_state| local_state.lists(name)).unwrap_or_default();
     let present = disks::with_present_chains(&context.paths, xml);
     let xml = present.as_deref().unwrap_or(xml);
-    session.ask("defining the domain", |connect| define_without_autostart(connect, xml).map(drop))?;
+    let is_defined = session.ask("defining the domain", |connect| {
+        // libvirt cannot compare and define in one step, so do it with nothing in between.
+        if replaces.is_some() && persistent(connect, name)?.is_some_and(|(_, now)| Some(&*now) != replaces) {
+            return Ok(false);
+        }
+        report(context, name, &define_without_autostart(connect, xml)?, None);
+        Ok(true)
+    })?;
+    if !is_defined {
+        return read(context, open_call, name);
+    }
     if !lists.is_empty() && session.active(name)?.is_some() {
         // When a running transient domain becomes persistent, libvirt deletes the metadata files of its snapshots and
         // checkpoints, and would forget them at its next restart. Redefine them to get the files back.
         restore_metadata::restore(context, open_call, name, &lists)?;
     }
     Ok(Answer::Defined)
+}
+
+/// Sends libvirt's current definition to the daemon in a `Replaced` event, unless it equals `before`.
+pub(super) fn report(context: &Context, name: &str, domain: &Domain, before: Option<&str>) {
+    if let Ok(now) = for_next_start(domain)
+        && before != Some(now.as_str())
+    {
+        let before = before.unwrap_or(&now).into();
+        context.domains.send(AgentEvent::Replaced { name: name.to_owned(), before, now: now.into() });
+    }
 }
 
 /// The UUID and the persistent definition of a domain. `None` if it is transient or unknown.

@@ -13,11 +13,12 @@
 
 use super::faults::failed;
 use crate::direct_read::read_block;
-use crate::paths::StorageProber;
+use crate::paths::{ProbeResult, StorageProber};
 use crate::qcow2::header;
 use crate::same_storage;
 use belay_config::definition::{
-    Disk, VmDefinition, known_disks, ready_block_jobs, replaced_image, with_known_disks, without_chains,
+    Backing, Disk, Image, VmDefinition, known_disks, ready_block_jobs, replaced_image, with_confirmed_chains,
+    with_known_disks,
 };
 use belay_proto::agent::Fault;
 use belay_proto::disks::{DiskFacts, KnownDisk};
@@ -154,22 +155,25 @@ pub(super) fn with_newer_disks(
     with_known_disks(xml, &known)
 }
 
-/// Returns `xml` without its backing chains, which may be outdated, so that libvirt reads the current ones from the
-/// image headers.
+/// Returns `xml` without the backing images that the image headers contradict.
 pub(super) fn with_present_chains(paths: &StorageProber, xml: &str) -> Option<String> {
-    without_chains(xml, |disk| {
-        let Some(path) =
-            disk.source.as_ref().filter(|source| source.kind == "file").map(|source| PathBuf::from(&source.name))
-        else {
-            return false;
-        };
-        let owned_path = path.clone();
-        let block = paths.with_timeout(&path, move || read_block(&owned_path).ok()).flatten();
-        // Keep the chain if the header names a backing file without its format, because libvirt then needs the format
-        // from the definition.
-        block.is_some_and(|block| {
-            header(&block).is_none_or(|image| image.backing_file.is_none() || image.format.is_some())
-        })
+    with_confirmed_chains(xml, |Image { path, format }| {
+        // A guest can write a qcow2 header into its raw disk.
+        if format != "qcow2" {
+            return if format == "raw" { Backing::Nothing } else { Backing::Unknown };
+        }
+        let (path, owned_path) = (Path::new(path), PathBuf::from(path));
+        let block = paths.with_timeout(path, move || read_block(&owned_path).ok()).flatten();
+        let Some(header) = block.and_then(|block| header(&block)) else { return Backing::Unknown };
+        match (header.backing_path(path), header.format) {
+            _ if header.backing_file.is_none() => Backing::Nothing,
+            (_, None) => Backing::Unknown,
+            (Some(path), _) if matches!(paths.probe(&path), ProbeResult::Missing(_)) => Backing::Unknown,
+            // libvirt calls this an encrypted raw image.
+            (Some(path), Some(format)) if format == "luks" => Backing::Local { path, format: "raw".to_owned() },
+            (Some(path), Some(format)) => Backing::Local { path, format },
+            (None, Some(_)) => Backing::Network,
+        }
     })
 }
 
@@ -213,7 +217,7 @@ fn is_newer_base(paths: &StorageProber, image: &Path, base: &Path) -> bool {
 
 fn is_based_on(paths: &StorageProber, image: &Path, base: &Path) -> bool {
     let next = || {
-        let next = image.parent()?.join(header(&read_block(image).ok()?)?.backing_file?);
+        let next = header(&read_block(image).ok()?)?.backing_path(image)?;
         let owned_path = next.clone();
         // The backing file can be on other storage, which may hang.
         paths.with_timeout(&next, move || owned_path.canonicalize().ok())?

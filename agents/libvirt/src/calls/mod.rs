@@ -61,7 +61,9 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::PutBack { name, carried } => restore_metadata::restore(context, open_call, name, carried),
         CallKind::Definition { name } => definition::read(context, open_call, name),
         CallKind::DisksInUse { names } => claims::in_use(context, open_call, names),
-        CallKind::Define { name, xml } => definition::define(context, open_call, name, xml),
+        CallKind::Define { name, xml, replaces } => {
+            definition::define(context, open_call, name, xml, replaces.as_deref())
+        }
         CallKind::Undefine { name, lists } => definition::undefine(context, open_call, name, *lists),
         CallKind::Rename { name, former, uuid } => definition::rename(context, open_call, name, former, uuid),
         CallKind::Check { name, xml, kept_by_libvirt, disks } => {

@@ -245,7 +245,7 @@ fn create(
             {
                 context.note_writer.observe(connection.connect(), &live);
             }
-            Ok(booted.inspect(|_| report_definition(context, name, &domain, None)))
+            Ok(booted.inspect(|_| definition::report(context, name, &domain, None)))
         })??,
         Err(error) => Err(error),
     };
@@ -304,20 +304,10 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
         if let Some((_, before)) = &known {
             // Send the overwritten definition to the daemon. It may be the only copy of a change that an administrator
             // made a moment ago.
-            report_definition(context, vm.name, &domain, Some(before));
+            definition::report(context, vm.name, &domain, Some(before));
         }
         Ok(domain)
     })
-}
-
-/// Sends libvirt's current definition to the daemon in a `Replaced` event, unless it equals `before`.
-fn report_definition(context: &Context, name: &str, domain: &Domain, before: Option<&str>) {
-    if let Ok(now) = definition::for_next_start(domain)
-        && before != Some(now.as_str())
-    {
-        let before = before.unwrap_or(&now).into();
-        context.domains.send(AgentEvent::Replaced { name: name.to_owned(), before, now: now.into() });
-    }
 }
 
 /// Starts the domain and returns its UUID. Unless `resumes` is set, discards a managed save image, whose memory may be

@@ -53,10 +53,10 @@ impl Folders {
         self.lib.join(if part == Part::Snapshots { "snapshot" } else { "checkpoint" })
     }
 
-    /// The directories to watch besides [`Self::running`], because libvirt has no events for all changes in them.
-    pub(super) fn watched(&self) -> [PathBuf; 4] {
+    /// The directories to watch besides [`Self::running`] and [`Self::defined`], because libvirt has no events for all changes in them.
+    pub(super) fn watched(&self) -> [PathBuf; 3] {
         let [snapshots, checkpoints] = [Part::Snapshots, Part::Checkpoints].map(|part| self.of_metadata(part));
-        [self.defined.clone(), snapshots, checkpoints, self.tpms.clone()]
+        [snapshots, checkpoints, self.tpms.clone()]
     }
 
     pub(super) fn what_changed(&self, path: &Path) -> Change {

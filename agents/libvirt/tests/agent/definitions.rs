@@ -32,7 +32,7 @@ fn changes(agent: &mut Agent, change: impl FnOnce(&mut Agent) -> bool) {
 }
 
 fn define(agent: &mut Agent, xml: &str) {
-    let call = CallKind::Define { name: "web1".into(), xml: xml.into() };
+    let call = CallKind::Define { name: "web1".into(), xml: xml.into(), replaces: None };
     assert_eq!(agent.call(call), Ok(Answer::Defined));
     redefined(agent);
 }
@@ -201,7 +201,7 @@ fn qcow2(hypervisor: &Embedded) -> PathBuf {
 fn the_definition_of_another_domain_is_refused() {
     let mut agent = Agent::connected("test:///default", &[]);
     let xml: DefinitionText = definition("web2", "/none".as_ref()).into();
-    let fault = agent.call(CallKind::Define { name: "web1".into(), xml }).expect_err("another name");
+    let fault = agent.call(CallKind::Define { name: "web1".into(), xml, replaces: None }).expect_err("another name");
     assert_eq!(fault.kind, FaultKind::WrongName);
 }
 

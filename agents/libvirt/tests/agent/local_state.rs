@@ -197,7 +197,10 @@ fn the_first_definition_of_a_running_domain_keeps_its_snapshots_and_checkpoints(
     host.virsh(&["snapshot-create-as", "web1", "before"]);
     host.virsh(&["checkpoint-create-as", "web1", "monday"]);
     let mut agent = host.agent();
-    assert_eq!(agent.call(CallKind::Define { name: "web1".into(), xml: xml.as_str().into() }), Ok(Answer::Defined));
+    assert_eq!(
+        agent.call(CallKind::Define { name: "web1".into(), xml: xml.as_str().into(), replaces: None }),
+        Ok(Answer::Defined)
+    );
     agent.call(stop("web1", 0, true)).expect("it stops");
     let start = start(xml, LocalState { ran_here: true, ..LocalState::default() });
     agent.call(start).expect("it starts");

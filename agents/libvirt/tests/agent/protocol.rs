@@ -107,7 +107,10 @@ fn a_start_beside_a_renamed_domain_says_how_to_undo_the_rename() {
     let mut agent = Agent::connected(URI, &[]);
     let with_uuid = |name, uuid| xml(name).replace("<memory>", &format!("<uuid>{uuid}</uuid><memory>")).into();
     let renamed = with_uuid("my shop", "be1a0000-0000-4000-8000-00000000000a");
-    assert_eq!(agent.call(CallKind::Define { name: "my shop".into(), xml: renamed }), Ok(Answer::Defined));
+    assert_eq!(
+        agent.call(CallKind::Define { name: "my shop".into(), xml: renamed, replaces: None }),
+        Ok(Answer::Defined)
+    );
     let xml = with_uuid("web1", "BE1A000000004000800000000000000A");
     let start = CallKind::Start { name: "web1".into(), xml, local_state: LocalState::default() };
     let fault = agent.call(start).expect_err("libvirt has one domain with each UUID");

@@ -14,7 +14,7 @@ use crate::shared::names::member_name;
 use crate::shared::request::run_for_cluster;
 use crate::shared::simulation::Effects;
 use crate::shared::submit::new_id;
-use belay_config::definition::{VmDefinition, replaced_image};
+use belay_config::definition::{Layer, VmDefinition, replaced_image};
 use belay_config::edit::Subject;
 use belay_config::model::Definition;
 use belay_proto::control::{DefinitionParameters, DefinitionReply, FoundDefinition};
@@ -135,6 +135,20 @@ impl Vm<'_> {
         let (mut hosts, reverted) = (BTreeSet::new(), found.iter().all(|found| found.reverted));
         found.retain(|found| found.reverted == reverted && hosts.insert(found.node));
         let name = word(self.vm.name());
+        if let Some(text) = &present.text
+            && present.edited
+            && found.iter().all(|found| found.temporary || found.reverted)
+        {
+            // The edit is active already. Confirm it, so that a later revert does not take it back.
+            if found.iter().any(|found| found.temporary) {
+                console.print(&format!(
+                    "The running {name} also has changes that end when it stops. See them with: belay vm diff {name}\n"
+                ))?;
+            }
+            change::changes_to(present.version, &Effects::default(), console);
+            let request = ClusterRequest::Define { vm: self.vm.clone(), text: text.clone(), replaces: present.version };
+            return run_for_cluster(self.socket, request.into(), console);
+        }
         let Some(first) = found.first() else {
             change::nothing_changes(present.version, console);
             console.print(&format!("libvirt has no definition of {name} that differs from the cluster's\n"))?;
@@ -156,10 +170,17 @@ impl Vm<'_> {
             )));
         }
         validation::check_disks(self.socket, self.vm.name(), &first.text)?;
-        // This is no reason to refuse, because the administrator may be about to stop the VM and copy the image.
         if status.services.iter().any(|service| service.name == self.vm && service.state == ServiceState::Started)
             && let Some(replaced) = replaced_image(present.text.as_deref(), &[], &first.text)
         {
+            let layers = Layer::of_exclusive_disks(present.text.as_deref().unwrap_or_default());
+            if !force && layers.iter().any(|layer| !layer.writes && layer.source.name == replaced.new) {
+                return Err(Failure::of(format!(
+                    "the change to {name} was not adopted, because it {replaced}, which lacks the writes since the snapshot. \
+                     Discard it with belay vm revert {name}, or adopt it anyway with: belay vm adopt {name} --force"
+                )));
+            }
+            // Another image is no reason to refuse, because the administrator may be about to stop the VM and copy it.
             console.print_error(&format!(
                 "Warning: the change {replaced}, but {name} is still writing to {}. Its next start, even in a failover, \
                  loses those writes, unless you disable it and copy the image first.",

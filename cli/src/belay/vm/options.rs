@@ -138,11 +138,11 @@ Exit status: 0 no differences, 1 there are differences.")]
     },
     /// Make a definition that was changed in libvirt the active one
     #[command(after_help = "\
-Use this after you have changed a VM with virsh or virt-manager. Until you do,
-Belay starts the VM from the active definition, without that change. If the
-change replaces a disk image, Belay starts the VM only to recover it from a
-failure. Snapshots and disk changes of a running VM need no adoption, because
-Belay picks them up automatically.
+Use this if an alarm asks you to decide on an edit with virsh or virt-manager, or
+to keep a change that only the running VM has. Until you do, Belay starts the VM
+from the active definition, without that change. If the change replaces a disk
+image, Belay starts the VM only to recover it from a failure. Snapshots need no
+adoption, and with libvirt_edits=\"adopt\" neither do most edits.
 
 A change is refused if it would undo a newer version of the definition, or if it
 replaces an image from which the VM has been started since.
@@ -164,8 +164,9 @@ Example:
     },
     /// Discard the changes that were made to a VM's definition in libvirt
     #[command(after_help = "\
-A running VM keeps the changes until it stops. Its next start uses the active
-definition.
+This also takes back the edits that Belay has adopted by itself since the VM's
+last start, or since you last adopted or set a definition. A running VM keeps the
+changes until it stops.
 
 Example:
   belay vm revert web2")]

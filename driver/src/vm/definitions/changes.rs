@@ -4,12 +4,32 @@
 //! lost, because the domain exits (a live change) or a start overwrites the definition. The driver then reports
 //! `SetAside`, and the cluster keeps a copy that can still be adopted. In case of doubt, a change is treated as lost.
 
-use super::{Definitions, runs_here, same_apart_from_disks, same_devices_and_sizes, with_running_disks};
+use super::baseline::{Baseline, with_changed_disks};
+use super::{Definitions, is_running_here, same_apart_from_disks, same_devices_and_sizes};
 use belay_config::definition::{VmDefinition, differ_only_in_disks, replaced_image, with_cpu_of, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{DefinitionText, OwnershipEpoch, ServiceName, ServiceState};
+
+/// A definition in libvirt that an administrator has changed.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) text: DefinitionText,
+    /// It lacks something that the active version has.
+    pub(super) is_outdated: bool,
+    /// It is an edit that the cluster adopts by itself.
+    pub(super) takes_effect: bool,
+    /// Only the running domain has it, and it ends with that domain, as in libvirt.
+    pub(super) is_temporary: bool,
+}
+
+impl Change {
+    /// A change that waits for an administrator.
+    pub(super) fn undecided(text: DefinitionText) -> Self {
+        Self { text, is_outdated: false, takes_effect: false, is_temporary: false }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct ChangeRecord {
@@ -26,16 +46,16 @@ pub(super) struct ChangeRecord {
 }
 
 impl Definitions {
-    /// The report for the change that a comparison has `found`, or for its disappearance, unless the cluster knows
+    /// The report for the change that a comparison has found, or for its disappearance, unless the cluster knows
     /// already.
     pub(super) fn report_of_change(
         &mut self,
         assigned: &Assigned,
         stored: &AssignedDefinition,
         domain: &DomainDefinition,
-        found: Option<&DefinitionText>,
-        outdated: bool,
+        change: Option<&Change>,
     ) -> Option<EntryPayload> {
+        let found = change.map(|change| &change.text);
         if let Some(record) = self.changes.get_mut(&assigned.service) {
             record.latest = None;
         }
@@ -55,7 +75,9 @@ impl Definitions {
             && !stored.reverted
             && (stored.in_file || stored.text.is_some());
         let has_ended = record.seen.is_some_and(|(_, ran)| ran) && domain.running.is_none();
-        let is_edited_again = has_ended && record.is_persistent && found.is_some();
+        // Work that waits for this comparison has a new epoch, but has discarded nothing yet.
+        let precedes_work = record.seen.is_some() && self.holds.contains_key(&vm);
+        let is_edited_again = found.is_some() && (has_ended && record.is_persistent || precedes_work);
         // The reported change is gone. If the epoch or the domain's running state differs from when it was last seen, a
         // start or an exit may have discarded it, so the cluster must keep it.
         if has_undecided_change
@@ -69,15 +91,25 @@ impl Definitions {
         if found.is_some() {
             (record.seen, record.is_persistent) = (now, found == domain.persistent.as_ref());
         }
-        (!is_known).then(|| EntryPayload::FoundDefinition {
-            vm,
-            version: stored.version,
-            text: found.cloned(),
-            outdated,
+        if found.is_none() {
+            self.forget_edits(&vm);
+        }
+        let version = stored.version;
+        (!is_known).then(|| match change {
+            Some(Change { text, takes_effect: true, .. }) => {
+                EntryPayload::Edited { vm, version, text: text.clone(), claims: None }
+            }
+            _ => EntryPayload::FoundDefinition {
+                vm,
+                version,
+                text: found.cloned(),
+                outdated: change.is_some_and(|change| change.is_outdated),
+                live: change.is_some_and(|change| change.is_temporary),
+            },
         })
     }
 
-    /// Handles a start that has overwritten libvirt's definition (`before`) with a new one (`now`).
+    /// Handles a start or a `Define` that has overwritten libvirt's definition (`before`) with a new one (`now`).
     ///
     /// An administrator may have edited `before` since the last comparison, in which case it is set aside. `now`
     /// becomes the baseline, because they may also edit that before the next comparison.
@@ -88,8 +120,8 @@ impl Definitions {
         now: &DefinitionText,
     ) -> Option<EntryPayload> {
         let vm = ServiceName::of_kind(&self.kind, domain).ok()?;
+        self.forget_edits(&vm);
         let record = self.changes.entry(vm.clone()).or_default();
-        (record.seen, record.running_from_file) = (None, None);
         // Record the baseline first. Until the first start from a file, the cluster has no data about the definition,
         // and the next line returns.
         let from_file = record.unchanged.replace(now.clone());
@@ -97,12 +129,11 @@ impl Definitions {
         let unchanged = if stored.in_file {
             from_file?
         } else {
-            // A newer version may have come during the start.
-            let (version, given) = match &stored.started_with {
-                Some(older) => (0, older.clone()),
-                None => (stored.version, stored.text.clone()?),
-            };
-            self.written.insert(vm.clone(), (version, given, Some(now.clone())))?.2?
+            record.unchanged = None;
+            let write = self.writes.get_mut(&vm)?;
+            write.is_read_back = true;
+            let baseline = Baseline { version: write.version, given: write.text.clone(), rendered: Some(now.clone()) };
+            self.baselines.insert(vm.clone(), baseline)?.rendered?
         };
         let is_known =
             [Some(now), Some(&unchanged), stored.text.as_ref(), stored.found.as_ref()].contains(&Some(before));
@@ -112,8 +143,15 @@ impl Definitions {
         {
             return None;
         }
-        let text = with_running_disks(before.clone(), Some(&unchanged), Some(now));
+        let text = with_changed_disks(before, &unchanged, now);
         (text.len() <= DefinitionText::MAX_BYTES).then_some(EntryPayload::SetAside { vm, text: Some(text) })
+    }
+
+    /// Notes that the domain is being started anew, which ends its live changes.
+    pub(super) fn forget_last_run(&mut self, vm: &ServiceName) {
+        if let Some(record) = self.changes.get_mut(vm) {
+            (record.seen, record.running_from_file) = (None, None);
+        }
     }
 
     /// The definition of a domain that was started from a file, if the cluster has begun to store its definition since.
@@ -132,7 +170,7 @@ impl Definitions {
         let record = self.changes.get_mut(name)?;
         let started = record.running_from_file.as_ref()?;
         if let Some(unchanged) = record.unchanged.take() {
-            self.written.insert(name.clone(), (0, unchanged.clone(), Some(unchanged)));
+            self.baselines.insert(name.clone(), Baseline::outdated(unchanged));
         }
         if !domain.running.as_ref().is_some_and(|running| same_devices_and_sizes(started, running)) {
             record.running_from_file = None;
@@ -165,10 +203,10 @@ impl Definitions {
             && known.iter().all(|disk| !disk.facts.chosen)
             && replaced_image(Some(unchanged), known, persistent).is_some();
         let text = if !is_moved && differ_only_in_disks(unchanged, persistent) {
-            let running = if runs_here(assigned) { domain.running.as_ref() } else { None };
+            let running = if is_running_here(assigned) { domain.running.as_ref() } else { None };
             with_cpu_of(unchanged, running.filter(|running| !same_apart_from_disks(unchanged, running))?).into()
-        } else if domain.running.is_some() {
-            with_running_disks(persistent.clone(), Some(unchanged), domain.running.as_deref())
+        } else if let Some(running) = &domain.running {
+            with_changed_disks(persistent, unchanged, running)
         } else {
             let last = stored.disks.as_ref().and_then(|disks| with_known_disks(persistent, disks));
             last.map_or_else(|| persistent.clone(), DefinitionText::from)

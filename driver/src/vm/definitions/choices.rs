@@ -4,7 +4,7 @@
 //! The choices of the first start are reported to the cluster, and are filled into every definition that libvirt gets
 //! later. So the guest sees the same hardware on every host.
 
-use super::{Definitions, runs_here};
+use super::{Definitions, is_running_here};
 use belay_config::definition::{choices, with_choices};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::ServiceName;
@@ -20,7 +20,7 @@ impl Definitions {
             with_choices(xml, assigned.definition.as_ref()?.choices.as_ref()?)
         };
         match what {
-            CallKind::Start { name, xml, .. } | CallKind::Define { name, xml } => {
+            CallKind::Start { name, xml, .. } | CallKind::Define { name, xml, .. } => {
                 if let Some(filled) = filled(name, xml) {
                     *xml = filled.into();
                 }
@@ -44,7 +44,7 @@ impl Definitions {
         let (name, before, running) = (&assigned.service, stored.choices.as_ref()?, domain.running.as_ref()?);
         let text =
             if stored.in_file { self.files.get(name) } else { stored.started_with.as_ref().or(stored.text.as_ref()) }?;
-        if !runs_here(assigned) || self.learned.insert(name.clone(), text.clone()).as_ref() == Some(text) {
+        if !is_running_here(assigned) || self.learned.insert(name.clone(), text.clone()).as_ref() == Some(text) {
             return None;
         }
         let chosen = choices(text, before, running).filter(|chosen| chosen != before)?;

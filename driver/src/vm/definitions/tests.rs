@@ -1,7 +1,11 @@
+use super::baseline::with_changed_disks;
 use super::*;
+use crate::vm::job::Kind;
 use belay_proto::OwnershipEpoch;
 use belay_proto::agent::FaultKind;
 use belay_proto::disks::KnownDisk;
+
+mod edits;
 
 /// libvirt on one host, and the part of the state that concerns it.
 struct Host {
@@ -70,6 +74,10 @@ impl Host {
                 });
                 next = self.carry_out(what.clone());
             }
+            if let Next::Report(EntryPayload::Edited { text, .. }) = &next {
+                done.push(format!("adopts {}", memory(text)));
+                self.new_version(text.clone());
+            }
             if let Next::Report(EntryPayload::SetAside { .. }) = next {
                 done.push(format!("sets {} aside", memory(&self.own().found.take().unwrap())));
             }
@@ -98,6 +106,19 @@ impl Host {
         };
         self.definitions.redefined("web1");
         self.definitions.answered(Ok(answer), |_| false)
+    }
+
+    /// The cluster activates this text.
+    fn new_version(&mut self, text: DefinitionText) {
+        let own = self.own();
+        own.version += 1;
+        own.started_with = own.started_with.take().or(own.text.replace(text));
+    }
+
+    fn holds_back(&mut self, kind: Kind) -> bool {
+        self.definitions.release(Moment(0));
+        let work = WorkId { service: self.assigned.service.clone(), epoch: self.assigned.epoch, kind };
+        self.definitions.holds_back(Moment(0), &work)
     }
 
     /// An administrator defines it in libvirt.
@@ -272,7 +293,7 @@ fn an_edit_keeps_the_disk_that_was_attached_to_the_running_domain() {
     let attached = |text: DefinitionText| text.replace("</domain>", disk);
     let before = written(1).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>");
     let edited = written(2).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>").into();
-    let adopted = with_running_disks(edited, Some(&before), Some(&attached(written(1))));
+    let adopted = with_changed_disks(&edited, &before, &attached(written(1)));
     assert!(memory(&adopted) == 2 && adopted.contains("/b"), "{}", &*adopted);
 }
 
@@ -280,7 +301,8 @@ fn an_edit_keeps_the_disk_that_was_attached_to_the_running_domain() {
 fn started(in_file: bool) -> Host {
     let mut host = Host::new();
     let text = (!in_file).then(|| xml(1));
-    *host.own() = AssignedDefinition { define: true, sets_aside: true, in_file, text, ..host.own().clone() };
+    *host.own() =
+        AssignedDefinition { define: true, is_last_host: true, sets_aside: true, in_file, text, ..host.own().clone() };
     host.defined(written(1));
     assert_eq!(host.does(), [""; 0]);
     host
@@ -324,7 +346,7 @@ fn a_look_that_overlaps_a_start_is_repeated() {
         assert!(host.definitions.next(|_| true).is_some());
         (host.assigned.state, host.assigned.epoch) = (ServiceState::Starting, OwnershipEpoch(2));
         assert_eq!(host.look(), None);
-        host.definitions.note_start("web1");
+        host.definitions.note_start("web1", &xml(1));
         // The answer has the definition of the start, and comes before the event with the one that it has replaced.
         let late = DomainDefinition { persistent: Some(written(1)), ..DomainDefinition::default() };
         assert_eq!(host.definitions.answered(Ok(Answer::Definition(late)), |_| false), Next::Nothing);
@@ -335,6 +357,7 @@ fn a_look_that_overlaps_a_start_is_repeated() {
 #[test]
 fn a_change_just_before_a_start_is_set_aside_and_an_older_version_is_not() {
     for mut host in [false, true].map(started) {
+        host.definitions.note_start("web1", &xml(1));
         let lost = EntryPayload::SetAside { vm: host.assigned.service.clone(), text: Some(written(2)) };
         assert_eq!(host.definitions.replaced("web1", &written(2), &written(1)), Some(lost));
         assert_eq!(host.definitions.replaced("web1", &written(1), &written(3)), None);
@@ -365,7 +388,7 @@ fn a_new_daemon_keeps_the_changes_that_it_finds() {
 }
 
 #[test]
-fn the_medium_of_the_first_run_is_no_change_but_the_next_one_is() {
+fn a_medium_is_a_change_only_if_the_persistent_definition_has_it() {
     let with = |source: &str| -> Option<DefinitionText> {
         let drive = format!("<devices><disk device='cdrom'>{source}<target dev='sda'/></disk></devices></domain>");
         Some(written(1).replace("</domain>", &drive).into())
@@ -377,8 +400,10 @@ fn the_medium_of_the_first_run_is_no_change_but_the_next_one_is() {
     assert_eq!(disks[0].was, disks[0].now);
     host.own().disks = Some(disks);
     assert_eq!(host.look(), Some(Next::Nothing));
-    host.libvirt.running = with("<source file='/drivers.iso'/>");
+    (host.libvirt.persistent, host.libvirt.running) = (None, with("<source file='/drivers.iso'/>"));
     host.definitions.redefined("web1");
+    assert!(matches!(host.look(), Some(Next::Report(EntryPayload::Disks { disks, .. })) if disks[0].element.is_none()));
+    host.defined(host.libvirt.running.clone().unwrap());
     assert!(matches!(host.look(), Some(Next::Report(EntryPayload::Disks { disks, .. })) if disks[0].element.is_some()));
 }
 
@@ -389,6 +414,7 @@ fn a_change_before_the_first_look_after_a_start_is_found() {
         *host.own() = started(in_file).own().clone();
         host.settled = false;
         assert_eq!(host.look(), None);
+        host.definitions.note_start("web1", &xml(1));
         assert_eq!(host.definitions.replaced("web1", &written(1), &written(1)), None);
         host.defined(written(1).replace("<vcpu>", "<title/><vcpu>").into());
         host.settled = true;
@@ -406,7 +432,7 @@ fn a_look_that_a_job_has_overtaken_leads_to_another_look_and_to_no_call() {
         host.definitions.redefined("web1");
         assert!(host.definitions.next(|_| true).is_some());
         if !has_job {
-            host.definitions.note_start("web1");
+            host.definitions.note_start("web1", &xml(1));
         }
         assert_eq!(host.definitions.answered(Ok(Answer::Definition(host.libvirt.clone())), |_| has_job), Next::Nothing);
         assert_eq!(host.does(), [if define { "defines 1" } else { "undefines" }]);
@@ -423,7 +449,11 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
     for (by_belay, now, is_replaced) in [(2, 2, true), (1, 1, false), (1, 2, false)] {
         let mut host = Host::new();
         (host.own().define, host.own().text, host.own().choices) = (true, Some(with("")), Some(Default::default()));
-        host.definitions.written.insert(host.assigned.service.clone(), (1, with(""), Some(mac(by_belay))));
+        host.settled = false;
+        host.look();
+        host.settled = true;
+        let baseline = Baseline { version: 1, given: with(""), rendered: Some(mac(by_belay)) };
+        host.definitions.baselines.insert(host.assigned.service.clone(), baseline);
         (host.libvirt.running, host.libvirt.persistent) = (Some(mac(1)), Some(mac(now)));
         let Some(Next::Report(EntryPayload::Choices { choices, .. })) = host.look() else { panic!("no choices") };
         host.own().choices = Some(choices);
@@ -432,7 +462,7 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
 }
 
 #[test]
-fn a_start_after_a_rest_waits_for_an_announced_edit_and_gets_it_before_the_cluster() {
+fn a_start_after_a_rest_gets_an_edit_before_the_cluster() {
     let on = |file: &str| -> DefinitionText {
         let disk = format!("<devices><disk type='file'><source file='{file}'/><target dev='vda'/></disk></devices>");
         written(1).replace("</domain>", &format!("{disk}</domain>")).into()
@@ -445,11 +475,8 @@ fn a_start_after_a_rest_waits_for_an_announced_edit_and_gets_it_before_the_clust
         host.own().has_rested = has_rested;
         host.defined(on("/a"));
         host.does();
-        assert!(!host.definitions.holds_back(&vm));
         host.defined(on("/new"));
-        assert_eq!(host.definitions.holds_back(&vm), has_rested);
         host.look();
-        assert!(!host.definitions.holds_back(&vm));
         assert_eq!(host.definitions.undecided(&vm), Vec::from_iter(has_rested.then(|| on("/new"))));
         (host.own().found, host.own().reverted) = (Some(on("/new")), true);
         host.look();

@@ -70,6 +70,8 @@ impl Proposals {
             | EntryPayload::FenceOutcome { .. }
             | EntryPayload::Facts { .. }
             | EntryPayload::FoundDefinition { .. }
+            | EntryPayload::Edited { .. }
+            | EntryPayload::StartedWith { .. }
             | EntryPayload::SetAside { .. }
             | EntryPayload::Choices { .. }
             | EntryPayload::Disks { .. }

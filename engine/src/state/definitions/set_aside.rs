@@ -10,7 +10,7 @@ use super::disks::up_to_date;
 use super::{Definition, DefinitionEditor, FoundDefinition, Missed, check, check_text, differences, in_cluster};
 use crate::life::Phase;
 use crate::state::journal::Cause;
-use belay_config::definition::{VmDefinition, known_disks};
+use belay_config::definition::{VmDefinition, known_disks, replaced_image};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
@@ -23,8 +23,8 @@ const KEPT: usize = 4;
 impl Definition {
     /// The changes that an administrator has yet to adopt or revert. For each host, the newest comes first.
     pub fn undecided(&self) -> impl Iterator<Item = (NodeId, &FoundDefinition)> {
-        let found = self.found.iter().filter(|(_, found)| !found.reverted).map(|(host, found)| (*host, found));
-        found.chain(self.set_aside.iter().map(|(host, found)| (*host, found)))
+        let found = self.found.iter().filter(|(_, found)| !found.reverted && !found.is_temporary);
+        found.map(|(host, found)| (*host, found)).chain(self.set_aside.iter().map(|(host, found)| (*host, found)))
     }
 
     /// Updates the lost changes after a new definition has replaced `former`: drops any that it equals, and applies its
@@ -81,6 +81,7 @@ impl DefinitionEditor<'_> {
         if reported.is_some() {
             self.services.refresh_on_hosts(vm);
         }
+        let reported = reported.filter(|found| !found.is_temporary);
         let text = text.or(reported.as_ref().map(|found| &found.text));
         let is_reverted = |text| reported.as_ref().is_some_and(|found| found.reverted && found.text == text);
         if let Some(text) = text.filter(|text| !is_reverted((*text).clone())) {
@@ -95,7 +96,7 @@ impl DefinitionEditor<'_> {
     fn set_aside(&mut self, from: NodeId, vm: &ServiceName, text: &DefinitionText, missed: Missed) {
         let record = self.definitions.records.entry(vm.clone()).or_default();
         let differences = record.text.as_ref().map_or_else(String::new, |own| differences(own, text));
-        let lost = FoundDefinition { text: text.clone(), differences, reverted: false, missed };
+        let lost = FoundDefinition { text: text.clone(), differences, reverted: false, missed, is_temporary: false };
         if record.text.as_ref() == Some(text)
             || record.undecided().any(|(host, other)| other.is_same(&lost, host != from))
         {
@@ -118,12 +119,15 @@ impl DefinitionEditor<'_> {
         }
         let ran_on = self.services.get(vm).and_then(|service| service.host_history.ran_on);
         let Some(record) = self.definitions.records.get_mut(vm) else { return };
+        // If someone has started the VM with libvirt, from the image that an edit names, a revert would lose its writes.
+        let before_edits = record.before_edits.take().map(|text| up_to_date(&text, disks).unwrap_or(text));
+        record.before_edits = before_edits.filter(|text| replaced_image(record.text.as_deref(), disks, text).is_none());
         for (_, found) in &mut record.set_aside {
             found.follow(disks);
             self.services.refresh_on_hosts(vm);
         }
         let mut elsewhere = Vec::new();
-        for (host, found) in record.found.iter_mut().filter(|(_, found)| !found.reverted) {
+        for (host, found) in record.found.iter_mut().filter(|(_, found)| !found.reverted && !found.is_temporary) {
             let Some(newer) = up_to_date(&found.text, disks) else { continue };
             if ran_on == Some(*host) {
                 found.text = newer;

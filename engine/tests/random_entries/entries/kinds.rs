@@ -150,9 +150,11 @@ pub(crate) fn kind(what: &EntryPayload) -> &'static str {
         EntryPayload::Addresses(_) | EntryPayload::ResourceAgent { .. } | EntryPayload::Health(_) => "health",
         EntryPayload::Networks(_) => "networks",
         EntryPayload::TapPutBack(_) => "tap put back",
-        EntryPayload::FoundDefinition { .. } | EntryPayload::SetAside { .. } | EntryPayload::Choices { .. } => {
-            "found definition"
-        }
+        EntryPayload::FoundDefinition { .. }
+        | EntryPayload::Edited { .. }
+        | EntryPayload::StartedWith { .. }
+        | EntryPayload::SetAside { .. }
+        | EntryPayload::Choices { .. } => "found definition",
         EntryPayload::Disks { .. } | EntryPayload::DisksInUse { .. } => "disks",
         EntryPayload::Carried { .. } => "carried",
         EntryPayload::PutBack { .. } => "put back",

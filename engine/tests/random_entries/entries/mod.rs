@@ -486,7 +486,11 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         match self.dice.below(5) {
             0 => EntryPayload::SetAside { vm, text },
             1 => EntryPayload::Choices { vm, choices: std::sync::Arc::new([(self.text(), self.text())].into()) },
-            _ => EntryPayload::FoundDefinition { vm, version, text, outdated: version % 3 == 2 },
+            2 if version % 4 == 3 => EntryPayload::StartedWith { vm, text: text.unwrap_or_default() },
+            2 => EntryPayload::Edited { vm, version, text: text.unwrap_or_default(), claims: None },
+            _ => {
+                EntryPayload::FoundDefinition { vm, version, text, outdated: version % 3 == 2, live: version % 2 == 1 }
+            }
         }
     }
 

@@ -42,8 +42,6 @@ pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
     first.must("belay vm add open1 path=/srv/vm autostart=0 --yes && belay enable vm:open1 --to h1")?;
     let machine = |host| said(host, "virsh dumpxml open1 | grep -E '<uuid|<mac |machine=|<address '");
     let before = machine(vm.serves()?)?;
-    // The host reports the choices a moment after the start, and a stop could overtake that report.
-    shows(first, "belay backup -", &said(first, "virsh domuuid open1")?)?;
     let after = machine(vm.boots_after_command(first, "belay relocate vm:open1 --to h2")?)?;
     ensure!(before.contains("<uuid>") && after == before, "it was {before}, and is {after}");
     lacks(first, "belay status", "belay vm adopt")?;

@@ -79,8 +79,15 @@ impl Sim {
 
     pub(crate) fn call_about_definition(&mut self, host: NodeId, what: &CallKind, caller: &Caller) {
         let answer = match what {
-            CallKind::Define { name, xml } => {
+            CallKind::Define { name, replaces: Some(expected), .. }
+                if self.definitions.defined.get(&(host, name.clone())).is_some_and(|now| now != expected) =>
+            {
+                Answer::Definition(self.definition_on(host, name))
+            }
+            CallKind::Define { name, xml, .. } => {
                 self.definitions.defined.insert((host, name.clone()), xml.clone());
+                let (before, now) = (xml.clone(), xml.clone());
+                self.send_agent_event(host, AgentEvent::Replaced { name: name.clone(), before, now });
                 self.send_agent_event(host, AgentEvent::Redefined { name: name.clone() });
                 Answer::Defined
             }
