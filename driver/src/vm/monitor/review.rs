@@ -167,8 +167,11 @@ impl DomainMonitor {
         let began = matches!(event, AgentEvent::Started { .. });
         let seen = match event {
             AgentEvent::Started { pid, .. } if pid.is_none() || pid != known.last_gone => {
+                // A late event about a known process must not outdate a pending list, which may show its exit.
+                if pid.is_none() || !known.running || pid != known.pid {
+                    (known.changed, known.why) = (clock, None);
+                }
                 (known.running, known.pid, known.guest, known.outgoing) = (true, pid, Guest::default(), None);
-                (known.changed, known.why) = (clock, None);
                 None
             }
             // The event's reason is unreliable, so take it from a list.
