@@ -119,6 +119,17 @@ pub(crate) fn submit_expecting_success(
     wait: Option<(Duration, &str)>,
     console: &mut Console,
 ) -> Result<Verdict, Failure> {
+    submit_expecting(socket, request, (what, &[]), wait, console)
+}
+
+/// Like [`submit_expecting_success`], but also returns a verdict with one of the codes that the caller has `handled`.
+pub(crate) fn submit_expecting(
+    socket: &Path,
+    request: Request,
+    (what, handled): (&str, &[Code]),
+    wait: Option<(Duration, &str)>,
+    console: &mut Console,
+) -> Result<Verdict, Failure> {
     let (client, status) = connect(socket)?;
     let may_be_alone = lone_host::may_need_warning(&status, &request);
     let (wait, late) = wait.unzip();
@@ -130,6 +141,7 @@ pub(crate) fn submit_expecting_success(
             }
             Ok(verdict)
         }
+        Submitted::Verdict(verdict) if handled.contains(&verdict.code) => Ok(verdict),
         Submitted::Verdict(verdict) => report(what, &verdict, None, &status, console).map(|_| verdict),
         Submitted::TimedOut(_) => Err(Failure::new(TIMEOUT_STATUS, late.unwrap_or_default())),
     }

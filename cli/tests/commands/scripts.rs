@@ -42,6 +42,18 @@ fn hosts() -> Hosts {
 }
 
 #[test]
+fn changes_at_the_same_time_all_take_effect() {
+    let hosts = hosts();
+    let lines = (0..4).map(|number| format!("vm add new{number} path=/vms autostart=0 --yes"));
+    let versions: BTreeSet<Option<u64>> = std::thread::scope(|scope| {
+        let hosts = &hosts;
+        let commands = Vec::from_iter(lines.map(|line| scope.spawn(move || change(hosts, &line))));
+        commands.into_iter().map(|command| command.join().unwrap()["version"].as_u64()).collect()
+    });
+    assert_eq!(versions.len(), 4);
+}
+
+#[test]
 #[ignore = "slow"]
 fn each_addition_and_removal_can_be_repeated_but_not_with_other_settings() {
     let hosts = hosts();

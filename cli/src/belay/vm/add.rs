@@ -69,8 +69,8 @@ pub(super) fn run(
         return Ok(Outcome::Unchanged);
     }
     let edits: Vec<Edit> = new.iter().map(edit).collect();
-    let change = Change { definitions, origin: Origin::NewVms, ..ActiveConfig::ask(socket)?.edited(&edits)? };
-    let outcome = change::apply_change(socket, change, how.approval, console)?;
+    let complete = |change| Change { definitions: definitions.clone(), origin: Origin::NewVms, ..change };
+    let outcome = change::apply_edits(socket, &edits, complete, how.approval, console)?;
     if outcome == Outcome::Applied {
         console.print(&notes)?;
         service_check::tell_after_add(socket, &new, console);

@@ -14,7 +14,7 @@ mod validation;
 pub(super) use options::VmCommand;
 
 use crate::shared::client::status_at;
-use crate::shared::config::change::{self, ActiveConfig, Outcome};
+use crate::shared::config::change::{self, Outcome};
 use crate::shared::config::difference::print_text;
 use crate::shared::config::edits::{Setting, make, names_and_settings, set};
 use crate::shared::console::{Console, Failure};
@@ -25,6 +25,7 @@ use belay_config::edit::{Edit, Subject};
 use belay_proto::ClusterRequest;
 use belay_proto::ServiceName;
 use std::collections::BTreeSet;
+use std::convert::identity;
 use std::path::Path;
 
 pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> Result<u8, Failure> {
@@ -48,8 +49,7 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             if how.is_done(socket, &format!("vm:{name}"), &edits, console)? {
                 return Ok(0);
             }
-            let outcome =
-                change::apply_change(socket, ActiveConfig::ask(socket)?.edited(&edits)?, how.approval, console)?;
+            let outcome = change::apply_edits(socket, &edits, identity, how.approval, console)?;
             if outcome == Outcome::Applied {
                 definition::tell_where_it_is_kept(&name, socket, console)?;
             }

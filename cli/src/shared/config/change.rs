@@ -16,7 +16,7 @@ use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts, s
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect_and_warn;
-use crate::shared::request::submit_expecting_success;
+use crate::shared::request::submit_expecting;
 use crate::shared::simulation::{self, Effects};
 use belay_config::edit::{self, Edit};
 use belay_config::{Cluster, Severity};
@@ -29,6 +29,9 @@ use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
+
+/// How often edits are tried. One of the competing commands wins each time, so this is enough for one on each host.
+const ATTEMPTS: u32 = 64;
 
 /// Whether to make a change.
 #[derive(Clone, Copy, Debug, Args)]
@@ -55,6 +58,8 @@ pub(crate) struct Change {
     /// The definitions of VMs that the change adds.
     pub(crate) definitions: Definitions,
     pub(crate) origin: Origin,
+    /// The caller makes it anew if another change comes first.
+    pub(crate) is_repeated: bool,
 }
 
 /// Where a new text comes from, which decides how strictly unknown elements and attributes are treated.
@@ -75,6 +80,7 @@ pub(crate) enum Origin {
 pub(crate) type Definitions = BTreeMap<ServiceName, Definition>;
 
 /// The libvirt definition of a VM, for the cluster to store.
+#[derive(Clone)]
 pub(crate) struct Definition {
     pub(crate) text: DefinitionText,
     /// The host on which the VM is already running, so that the simulation adopts it there instead of starting it.
@@ -83,7 +89,14 @@ pub(crate) struct Definition {
 
 impl Change {
     pub(crate) fn new(name: impl Into<String>, text: String, replaces: u64) -> Self {
-        Self { name: name.into(), text, replaces, definitions: Definitions::new(), origin: Origin::File }
+        Self {
+            name: name.into(),
+            text,
+            replaces,
+            definitions: Definitions::new(),
+            origin: Origin::File,
+            is_repeated: false,
+        }
     }
 }
 
@@ -120,6 +133,8 @@ pub(crate) enum Outcome {
     Declined,
     /// The text has errors.
     Invalid,
+    /// Another change came first. Only [`apply_edits`] sees this.
+    Overtaken,
 }
 
 impl Outcome {
@@ -127,7 +142,7 @@ impl Outcome {
     pub(crate) fn status(self) -> u8 {
         match self {
             Self::Applied | Self::Unchanged | Self::Shown => 0,
-            Self::Declined | Self::Invalid => 1,
+            Self::Declined | Self::Invalid | Self::Overtaken => 1,
         }
     }
 }
@@ -214,6 +229,28 @@ pub(crate) fn apply_change(
     }
 }
 
+/// Applies edits to the active configuration. `complete` can add to the change.
+///
+/// If another change comes first, `--yes` repeats the edits on the new version, because the administrator has named
+/// settings and not a whole text. Without it they have confirmed a preview that is out of date.
+pub(crate) fn apply_edits(
+    socket: &Path,
+    edits: &[Edit],
+    complete: impl Fn(Change) -> Change,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    let mut attempts = 1..ATTEMPTS;
+    loop {
+        let is_repeated = approval.yes && attempts.next().is_some();
+        let change = Change { is_repeated, ..complete(ActiveConfig::ask(socket)?.edited(edits)?) };
+        match apply_change(socket, change, approval, console)? {
+            Outcome::Overtaken => console.print("Another change came first, so this one is made anew.\n")?,
+            outcome => return Ok(outcome),
+        }
+    }
+}
+
 /// Previews and applies a change that has already been validated.
 pub(crate) fn apply_validated(
     socket: &Path,
@@ -221,10 +258,12 @@ pub(crate) fn apply_validated(
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let Change { name, text, replaces, definitions, origin } = change;
+    let Change { name, text, replaces, definitions, origin, is_repeated } = change;
     let (_, status) = connect_and_warn(socket, console)?;
     let present = status.config_version;
-    if replaces != present {
+    if replaces != present && is_repeated {
+        return Ok(Outcome::Overtaken);
+    } else if replaces != present {
         let text = format!(
             "belay: {name} was made for version {replaces}, and version {present} is in force.\n\
              See what has changed since: belay config diff {replaces} {present}\n\
@@ -279,9 +318,12 @@ pub(crate) fn apply_validated(
     if declines(approval.yes, &format!("\nApply version {version} on all hosts?"), console)? {
         return Ok(Outcome::Declined);
     }
-    // `submit_expecting_success` opens a new connection. The daemon closes idle ones, and the administrator may have
+    // `submit_expecting` opens a new connection. The daemon closes idle ones, and the administrator may have
     // read the preview for a long time.
-    submit_expecting_success(socket, request, &format!("version {version} is not in force"), None, console)?;
+    let (what, handled) = (format!("version {version} is not in force"), is_repeated.then_some(Code::Again));
+    if submit_expecting(socket, request, (&what, handled.as_slice()), None, console)?.code == Code::Again {
+        return Ok(Outcome::Overtaken);
+    }
     changes_to(version, &effects, console);
     let status = status_at(socket).unwrap_or(status);
     console.print(&format!("version {version} is active{}\n", hosts_with_version(&status)))?;

@@ -1,9 +1,10 @@
 //! Turns `NAME=VALUE` arguments from the command line into edits of the active configuration.
 
-use super::change::{self, ActiveConfig, Approval, Outcome};
+use super::change::{self, Approval, Outcome};
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::is_secret;
+use std::convert::identity;
 use std::path::Path;
 
 /// An attribute with its value.
@@ -45,5 +46,5 @@ pub(crate) fn with_settings(option: &str, text: &str) -> Result<(String, Attribu
 
 /// Applies edits to the active configuration, with the usual preview and confirmation.
 pub(crate) fn make(socket: &Path, edits: &[Edit], approval: Approval, console: &mut Console) -> Result<u8, Failure> {
-    change::apply_change(socket, ActiveConfig::ask(socket)?.edited(edits)?, approval, console).map(Outcome::status)
+    change::apply_edits(socket, edits, identity, approval, console).map(Outcome::status)
 }
