@@ -324,6 +324,10 @@ rules! {
         SplitTieBreakersDisarm,
         /// CPU features that only an older QEMU reports kept guests from migrating to an updated host.
         OnlyHardwareOfCpusCounts,
+        /// Each edit of a VM in libvirt waited for an administrator, whatever `libvirt_edits` said.
+        EditsTakeEffect,
+        /// A VM that was saved or shut down through libvirt stayed disabled when it was started through libvirt again.
+        StartsInLibvirtEnable,
     }
 }
 

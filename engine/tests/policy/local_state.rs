@@ -192,6 +192,22 @@ fn a_saved_vm_stays_off_and_its_memory_is_loaded_only_if_it_has_not_run_since() 
 }
 
 #[test]
+fn a_start_in_libvirt_undoes_a_save_but_no_disable() {
+    for (starts_on, is_disabled, is_adopted) in [(TWO, false, true), (ONE, false, false), (TWO, true, false)] {
+        let mut cluster = Cluster::new().started_on(TWO);
+        let observe = |cluster: &mut Cluster, node, seen| {
+            cluster.apply(node, EntryPayload::Observation { service: a(), epoch: cluster.record().epoch, seen });
+        };
+        observe(&mut cluster, TWO, Observation::Gone { why: GoneReason::Saved });
+        if is_disabled {
+            cluster.ask(ServiceRequest::Disable { service: a() });
+        }
+        observe(&mut cluster, starts_on, Observation::Running);
+        assert_eq!(cluster.record().phase.owner(), is_adopted.then_some(TWO), "{}", cluster.does());
+    }
+}
+
+#[test]
 fn a_vm_with_a_tpm_starts_on_its_old_host_if_that_boots_before_another_start() {
     let mut cluster = Cluster::new().started_on(THREE);
     reports(&mut cluster, THREE, Part::Tpm, Some(part("keys")));

@@ -49,6 +49,8 @@ pub(crate) struct Before {
     claims: DiskClaims,
     /// Whether a request was queued.
     queued: bool,
+    /// The host on which a start in libvirt enables it.
+    enabled_on: Option<NodeId>,
     pub(super) extra_copies: BTreeMap<NodeId, ExtraCopy>,
     pub(super) suspects: BTreeSet<NodeId>,
     pub(super) unanswered: BTreeSet<NodeId>,
@@ -74,6 +76,7 @@ impl Before {
             restarts: record.restarts.len(),
             claims: record.claims.clone(),
             queued: !record.queue.is_empty(),
+            enabled_on: record.enabled_by_start_on(),
             extra_copies: record.extra_copies.clone(),
             suspects: record.suspects.clone(),
             unanswered: record.unanswered.clone(),

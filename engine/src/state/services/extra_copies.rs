@@ -12,6 +12,7 @@
 //! | starting, on hold after a two-node split | Adopts it, unless the owner may have started its own. |
 //! | starting | Probes the owner instead, as for a started service. The start continues if the copy exits first. |
 //! | stopping or migrating | Leaves it alone until that has finished. |
+//! | disabled by a save or a shutdown in libvirt | Adopts it if it was started in libvirt on the same host. |
 //! | disabled or failed | Reports it and leaves it alone. |
 //! | frozen | Reports it and leaves it alone. Adopts it if the owner has none. |
 //! | failed, after a migration out of the cluster | Adopts it, since the service has come back. |
@@ -76,6 +77,13 @@ impl ManagedService<'_> {
                     ExtraCopy::AskingOwner,
                     "although it is to start elsewhere; that host is asked",
                 );
+            }
+            Phase::Disabled
+                if self.record.enabled_by_start_on() == Some(from)
+                    && self.context.has(FeatureGate::StartsInLibvirtEnable) =>
+            {
+                self.transition(&Event::Enabled, Cause::Root);
+                self.adopt(from);
             }
             Phase::Disabled | Phase::Stopped { .. } => {
                 self.record.unanswered.remove(&from);

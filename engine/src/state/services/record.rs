@@ -7,8 +7,7 @@ use super::resources::ResourceGroupRecord;
 use super::stop_retry::StopRetry;
 use super::stored_reasons::{MoveWait, StartWait, StoredFault};
 use crate::life::{self, Event, Failure, MigrationStage, Phase};
-use crate::reason::StartBlocker;
-use crate::reason::VmFault;
+use crate::reason::{StartBlocker, VmFault, WaitReason};
 use crate::state::context::Context;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::guard::violation::InvariantViolation;
@@ -286,6 +285,16 @@ impl ServiceRecord {
             Phase::Stopped { .. } if self.frozen => self.host_history.ran_on.or(self.last_owner),
             _ => None,
         }
+    }
+
+    /// Whether it is disabled only because it was saved or shut down, and not by a command of Belay.
+    pub(super) fn was_stopped_in_libvirt(&self) -> bool {
+        matches!(self.waiting, Some(StartWait::Data { data: WaitReason::Saved(_) | WaitReason::PoweredOff }))
+    }
+
+    /// The host on which a start in libvirt enables it, because that only undoes what an administrator did there.
+    pub(in crate::state) fn enabled_by_start_on(&self) -> Option<NodeId> {
+        if self.was_stopped_in_libvirt() && !self.frozen { self.manual_start_host() } else { None }
     }
 
     /// Applies a life-cycle event to the phase alone, without a new epoch or a history event. Returns whether the event

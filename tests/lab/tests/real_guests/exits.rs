@@ -36,16 +36,16 @@ const EXITS: &[Exit] = &[
     exit("virsh managedsave $VM && enable_again", &["saved"], 0),
     exit("virsh suspend $VM && virsh managedsave $VM && enable_again", &["saved"], 0),
     exit("virsh shutdown $VM && enable_again", &["powered-off"], 1),
+    exit("virsh managedsave $VM && is_disabled && virsh start $VM", &["saved"], 0),
+    exit("virsh shutdown $VM && is_disabled && virsh start $VM", &["powered-off"], 1),
 ];
 
 /// This comes last, because `virsh` migrates no VM that has a snapshot.
 const REVERT: Exit = exit("virsh snapshot-create-as $VM s1 && virsh snapshot-revert $VM s1", &[], 0);
 
-/// Waits until Belay has noticed the exit, which disables the VM, and then starts it on the same host.
-const ENABLE_AGAIN: &str = "enable_again() {
-    until clustat -s vm:$VM | grep -q disabled; do sleep 0.2; done
-    belay enable $VM --to $HOSTNAME
-}";
+/// Shell functions: one waits until Belay has noticed the exit, and the other then starts the VM on the same host.
+const ENABLE_AGAIN: &str = "is_disabled() { until clustat -s vm:$VM | grep -q disabled; do sleep 0.2; done; }
+enable_again() { is_disabled && belay enable $VM --to $HOSTNAME; }";
 
 pub(crate) fn have_their_reasons(cluster: &Cluster) -> Result<()> {
     expect::crashes(&[VM]);

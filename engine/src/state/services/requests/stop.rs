@@ -6,7 +6,7 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::PlacementAttempts;
-use belay_proto::Code;
+use belay_proto::{Code, FeatureGate};
 
 impl ManagedService<'_> {
     pub(super) fn stop(&mut self, then: AfterStop) -> Result<Progress, Refusal> {
@@ -23,7 +23,13 @@ impl ManagedService<'_> {
                 Ok(Progress::UnderWay)
             }
             Phase::Failed { .. } if !disabled => Err(self.refuse_in_phase(Code::Failure)),
-            Phase::Disabled => Ok(Progress::Done),
+            Phase::Disabled => {
+                // From now on it is disabled on request, which a start in libvirt does not undo.
+                if self.record.was_stopped_in_libvirt() && self.context.has(FeatureGate::StartsInLibvirtEnable) {
+                    self.record.waiting = None;
+                }
+                Ok(Progress::Done)
+            }
             Phase::Stopped { wanted: StartWhen::AtNextView } if !disabled => Ok(Progress::Done),
             Phase::Stopped { .. } | Phase::Failed { .. } => {
                 self.record.attempts = PlacementAttempts::default();
