@@ -355,6 +355,8 @@ pub enum Answer {
     NothingToStop,
     /// Answers [`CallKind::Resume`]: the guest runs. It is paused again at once if the disk still fails.
     Resumed,
+    /// Answers [`CallKind::Resume`]: the snapshot or dump has ended, and has left the guest paused, perhaps on purpose.
+    LeftPaused,
     /// Answers [`CallKind::Resume`]: the guest stays paused, since the storage of this file is full.
     StorageFull {
         /// The file.

@@ -32,6 +32,9 @@ pub enum PauseReason {
     Other(String),
 }
 
+/// libvirt's words for the operations that pause a guest while they copy its memory to a file.
+pub const COPYING: [&str; 3] = ["save", "dump", "snapshot"];
+
 const DISK_FULL: &str = "enospc: ";
 
 impl fmt::Display for PauseReason {

@@ -1,8 +1,8 @@
 //! Paused and suspended guests: what each needs in order to run again, and the call `resume`, which resumes a guest
-//! after a disk error.
+//! after a disk error, or after an operation that libvirt has abandoned.
 //!
-//! `resume` must never resume a guest that an administrator has paused, or that libvirt has paused for an operation of
-//! its own.
+//! `resume` must never resume a guest that an administrator has paused, or that libvirt has paused for an operation
+//! that is still running.
 
 use super::context::{Active, Context};
 use super::faults::failed;
@@ -10,6 +10,7 @@ use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_config::definition::VmDefinition;
 use belay_proto::agent::{Answer, DomainState, Fault};
+use belay_proto::pause::COPYING;
 use nix::sys::statvfs::statvfs;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -31,7 +32,7 @@ pub(super) enum Need {
     Nothing,
     /// The guest has suspended itself.
     WakeUp,
-    /// It was paused by an administrator, a disk error or its watchdog.
+    /// It was paused by an administrator, a disk error or its watchdog, or for an operation that has ended.
     Resume,
     /// libvirt has paused it for a save, dump, snapshot or migration, and continues by itself.
     Wait,
@@ -42,7 +43,10 @@ pub(super) enum Need {
 
 impl Need {
     pub(super) fn of(domain: &Domain) -> Result<Self, Error> {
-        Ok(native::current_state(domain)?.map_or(Self::Nothing, |(state, why)| Self::after(state, why)))
+        Ok(match native::current_state(domain)?.map_or(Self::Nothing, |(state, why)| Self::after(state, why)) {
+            Self::Wait if ended_operation(domain).is_some() => Self::Resume,
+            need => need,
+        })
     }
 
     fn after(state: DomainState, why: Option<&str>) -> Self {
@@ -59,23 +63,42 @@ impl Need {
     }
 }
 
-/// Resumes a guest that QEMU has paused because of a disk error. QEMU then retries the failed requests.
+/// The operation for which libvirt has paused the guest, if it is no longer working on that.
+fn ended_operation(domain: &Domain) -> Option<&'static str> {
+    let operation = || match native::state_without_job(domain) {
+        Ok(Some((DomainState::Paused, why))) => why.filter(|why| COPYING.contains(why)),
+        _ => None,
+    };
+    operation()?;
+    // libvirt resumes the guest before it ends the job, so read the state again afterwards.
+    native::running_job(domain).is_ok_and(|job| job.is_none()).then(operation)?
+}
+
+/// Resumes a guest that QEMU has paused because of a disk error, and QEMU then retries the failed requests. Also resumes
+/// one that libvirt has forgotten.
 pub(super) fn resume(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
     let session = context.session(open_call)?;
     let active = session.require_running(name)?;
-    let xml = open_call.in_libvirt("reading the definition", || active.domain.xml_desc(0))?;
-    let definition = xml.ok().and_then(|xml| VmDefinition::read(&xml).ok());
+    let after_error = || matches!(native::state_without_job(&active.domain), Ok(Some((_, Some("ioerror")))));
+    let xml = open_call.in_libvirt("reading the definition", || after_error().then(|| active.domain.xml_desc(0)))?;
+    let definition = xml.and_then(Result::ok).and_then(|xml| VmDefinition::read(&xml).ok());
     if let Some(definition) = definition
         && let Some(file) = full_disk(context, &active, name, &definition)?
     {
         return Ok(Answer::StorageFull { file });
     }
     open_call.ensure_may_continue()?;
-    let resumed = session.ask("resuming the guest", |_| match native::current_state(&active.domain)? {
-        Some((DomainState::Paused, Some("ioerror"))) => active.domain.resume().map(|()| true),
-        _ => Ok(false),
+    let resume = || active.domain.resume().map(|()| Some(Answer::Resumed));
+    let answer = session.ask("resuming the guest", |_| match ended_operation(&active.domain) {
+        // After a crash, libvirt resumes the guests of all such operations itself, except that of an internal snapshot,
+        // which has this reason.
+        Some("save") => resume(),
+        // A snapshot with `snapshot=manual` leaves the guest paused on purpose.
+        Some(_) => Ok(Some(Answer::LeftPaused)),
+        None if after_error() => resume(),
+        None => Ok(None),
     })?;
-    if resumed { Ok(Answer::Resumed) } else { Err(failed(format!("{name} is not paused because of a disk"))) }
+    answer.ok_or_else(|| failed(format!("{name} is not paused because of a disk")))
 }
 
 /// Finds a disk of the guest that is on a full file system. Fails if the storage of a disk does not respond.

@@ -24,6 +24,7 @@ pub(crate) use health::{last_heartbeat, monitor_in_use};
 pub(crate) use migration::{Completion, transfer};
 pub(crate) use states::{
     Job, Row, abort_job, active_domains, current_state, has_block_job, is_incoming, is_outgoing, job_none, running_job,
+    state_without_job,
 };
 
 use crate::log::log;

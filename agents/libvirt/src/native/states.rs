@@ -65,7 +65,8 @@ pub(crate) fn current_state(domain: &Domain) -> Result<Option<StateWithReason>, 
     }))
 }
 
-fn state_without_job(domain: &Domain) -> Result<Option<StateWithReason>, Error> {
+/// The state of a domain, without waiting for its job.
+pub(crate) fn state_without_job(domain: &Domain) -> Result<Option<StateWithReason>, Error> {
     let (state, reason) = domain.state()?;
     let reason = match reason {
         DomainStateReasonEnum::Known(DomainStateReason::Paused(reason)) => Some(reason.to_raw()),

@@ -162,7 +162,10 @@ impl DomainMonitor {
             // An agent can list domains only after `Connected`.
             NoticeKind::Up => {}
             NoticeKind::Down { reason } => hypervisor.lost(now, format!("the libvirt agent {reason}")),
-            NoticeKind::Event(AgentEvent::Connected) => hypervisor.list_now(now),
+            NoticeKind::Event(AgentEvent::Connected) => {
+                hypervisor.list_now(now);
+                self.look_for_jobs_again(now, uri);
+            }
             NoticeKind::Event(AgentEvent::Disconnected { reason }) => {
                 // Most reasons already name libvirt, and the prefix would only repeat them.
                 let named = reason.contains("libvirt");

@@ -5,6 +5,7 @@
 //!
 //! ```text
 //!   save, dump, snapshot, migration ──► libvirt resumes the guest itself; reported only after 10 minutes
+//!   save, dump, snapshot, but libvirt has no such job ──► resumed after a crash of libvirt, and otherwise reported
 //!   disk error ──► reported, and resumed as soon as the storage has space; if it pauses again, retried with backoff
 //!   kernel panic ──► libvirt restarts or destroys the guest; if libvirt preserves it, the cluster restarts it
 //!   anything else ──► reported
@@ -20,12 +21,11 @@ use belay_engine::work::Assigned;
 use belay_proto::OwnershipEpoch;
 use belay_proto::agent::{Answer, Domain, DomainState, Fault};
 use belay_proto::entry::Observation;
-use belay_proto::pause::{DiskError, PauseReason};
+use belay_proto::pause::{COPYING, DiskError, PauseReason};
 use std::time::Duration;
 
-/// The libvirt operations, other than migration, that pause a guest only temporarily.
-const OPERATIONS: [&str; 7] =
-    ["save", "dump", "snapshot", "starting_up", "postcopy", "postcopy_failed", "shutting_down"];
+/// The libvirt operations, besides a migration and [`COPYING`], that pause a guest only temporarily.
+const OPERATIONS: [&str; 4] = ["starting_up", "postcopy", "postcopy_failed", "shutting_down"];
 /// A pause for such an operation is reported only if it lasts this long.
 const REPORT_OPERATION_AFTER: Duration = Duration::from_secs(600);
 /// A shorter pause is not reported. In this time, libvirt restarts a guest that panicked, and the agent finds out
@@ -53,6 +53,8 @@ pub(super) struct Guest {
 struct Pause {
     /// libvirt's reason.
     why: PauseReason,
+    /// libvirt's operation has ended, so only an administrator will resume the guest.
+    is_left: bool,
     /// The disk whose storage is full.
     full: Option<String>,
     /// When to report it, or what changed about it.
@@ -102,6 +104,7 @@ impl Guest {
     fn seen(&self, pause: &Pause) -> Observation {
         match (&pause.full, &self.disk_error) {
             _ if pause.runs_since.is_some() => Observation::Resumed,
+            _ if pause.is_left => Observation::Paused { why: PauseReason::Unknown },
             _ if pause.why == PauseReason::Crashed => Observation::Panicked { restarted: false },
             (Some(file), _) => Observation::Paused { why: PauseReason::DiskFull(file.clone()) },
             (None, Some(detail)) if pause.why == PauseReason::IoError => {
@@ -168,16 +171,15 @@ impl Guest {
 
 impl Pause {
     fn new(now: Moment, why: PauseReason) -> Self {
-        let ends_by_itself = match &why {
-            PauseReason::Migration => true,
-            PauseReason::Other(word) => OPERATIONS.contains(&word.as_str()),
-            _ => false,
-        };
+        let is_for = |words: &[&str]| matches!(&why, PauseReason::Other(word) if words.contains(&word.as_str()));
+        let ends_by_itself = why == PauseReason::Migration || is_for(&COPYING) || is_for(&OPERATIONS);
+        let after_operation = is_for(&COPYING).then_some(now + ATTEMPT_EVERY_MIN);
         Self {
+            is_left: false,
             full: None,
             report_at: now + if ends_by_itself { REPORT_OPERATION_AFTER } else { REPORT_PAUSE_AFTER },
             reported: None,
-            resume_at: (why == PauseReason::IoError).then_some(now),
+            resume_at: (why == PauseReason::IoError).then_some(now).or(after_operation),
             interval: ATTEMPT_EVERY_MIN,
             runs_since: None,
             why,
@@ -233,6 +235,16 @@ impl DomainMonitor {
             Some(None) => {
                 let reported = guest.pause.as_ref().is_some_and(|pause| pause.reported.is_some());
                 guest.note_running(now) && (reported || assigned.paused) || was_unknown
+            }
+        }
+    }
+
+    /// Ends the backoff for the guests that wait for an operation, because a libvirt that has restarted has no jobs.
+    pub(super) fn look_for_jobs_again(&mut self, now: Moment, uri: &str) {
+        let domains = self.hypervisors.get_mut(uri).into_iter().flat_map(|hypervisor| hypervisor.domains.values_mut());
+        for pause in domains.filter_map(|known| known.guest.pause.as_mut()) {
+            if let (PauseReason::Other(_), Some(at)) = (&pause.why, &mut pause.resume_at) {
+                (*at, pause.interval) = (now, ATTEMPT_EVERY_MIN);
             }
         }
     }
@@ -301,6 +313,10 @@ impl DomainMonitor {
             Ok(Answer::StorageFull { file }) => {
                 (pause.full, pause.report_at) = (Some(file), now);
                 pause.resume_at = Some(now + ATTEMPT_EVERY_MIN);
+                return;
+            }
+            Ok(Answer::LeftPaused) => {
+                (pause.is_left, pause.report_at) = (true, now);
                 return;
             }
             Ok(_) => (pause.full, pause.report_at) = (None, now + REPORT_PAUSE_AFTER),

@@ -60,6 +60,24 @@ pub(crate) fn migrates_after_checkpoints(cluster: &Cluster) -> Result<()> {
     remove(cluster, vm)
 }
 
+/// The next libvirt finds the guest paused for a snapshot, and has no job that would resume it.
+pub(crate) fn outlives_libvirt(cluster: &Cluster) -> Result<()> {
+    let vm = "paused1";
+    add(cluster, Guest::new(vm))?;
+    let host = cluster.host_of(vm)?;
+    // A real snapshot of this guest is over too soon to aim at. So pause it, and give libvirt's status file the reason of
+    // a snapshot.
+    host.must(&format!(
+        "virsh suspend {vm} && systemctl kill --signal=STOP --kill-whom=main libvirtd && \
+         sed -i \"1,/<domstatus/s/reason='user'/reason='save'/\" /run/libvirt/qemu/{vm}.xml && \
+         systemctl kill --signal=KILL --kill-whom=main libvirtd"
+    ))?;
+    let is_held = || host.must(&format!("virsh domstate --reason {vm} | grep saving")).ok();
+    until("libvirt has paused the guest to save it", PATIENCE, is_held)?;
+    writes(cluster, vm)?;
+    remove(cluster, vm)
+}
+
 fn next_to<'a>(cluster: &'a Cluster, host: &Host) -> &'a Host {
     &cluster.lab.hosts()[(host.number + 1) % cluster.lab.hosts().len()]
 }

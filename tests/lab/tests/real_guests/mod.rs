@@ -24,6 +24,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a guest keeps what it wrote to its snapshots", disks::follow_snapshots)
         .scene("a VM migrates right after a backup has made a checkpoint", disks::migrates_after_checkpoints)
         .scene("only a guest that was killed counts as crashed, whatever ends its QEMU", exits::have_their_reasons)
+        .scene("a guest runs again after libvirt has crashed during its snapshot", disks::outlives_libvirt)
         .scene("virsh migrates a VM, which is adopted where it arrives", virsh::migrates)
         .scene("virsh is killed while it migrates a VM", virsh::loses_virsh)
         .scene("a QEMU is killed while virsh migrates its VM", virsh::loses_qemu)

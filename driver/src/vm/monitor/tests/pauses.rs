@@ -1,5 +1,5 @@
 use super::*;
-use belay_proto::agent::Answer;
+use belay_proto::agent::{Answer, Fault, FaultKind};
 
 const PANICKED: &str = "1 Panicked { restarted: false }";
 const FILE: &str = "/vms/web1.qcow2";
@@ -87,6 +87,23 @@ fn an_operation_of_libvirt_is_reported_only_if_it_lasts() {
     host.stands_still("save");
     assert_eq!(host.after(599), [""; 0]);
     assert_eq!(host.after(1), ["1 Paused { why: Other(\"save\") }"]);
+}
+
+#[test]
+fn the_agent_keeps_looking_whether_libvirt_has_abandoned_its_operation() {
+    let mut host = Host::with_web1(&[("web1", 10)]);
+    host.stands_still("save");
+    for pause in [10, 10, 20] {
+        assert_eq!(host.next_attempt(), Duration::from_secs(pause));
+        let has_job = Fault { kind: FaultKind::Failed, message: String::new() };
+        host.monitor.resume_answered(host.now, URI, "web1", Err(has_job));
+        host.shows(DomainState::Paused, Some("save"));
+    }
+    assert_eq!(host.reports(), [""; 0]);
+    host.event(AgentEvent::Connected);
+    assert_eq!(host.next_attempt(), Duration::ZERO);
+    host.attempted(Answer::LeftPaused);
+    assert_eq!(host.after(0), ["1 Paused { why: Unknown }"]);
 }
 
 #[test]
