@@ -50,7 +50,9 @@ export function ServiceTable({ cluster, kind, services, survival, act }: Props) 
   const next = useMemo(() => {
     const places = new Map<string, string>();
     for (const loss of survival?.losses ?? []) {
-      for (const [vm, host] of Object.entries(loss.places)) places.set(vm, hosts.get(host) ?? "");
+      for (const [vm, host] of Object.entries(loss.places)) {
+        places.set(vm, (hosts.get(host) ?? "") + (loss.not_checked?.[vm] ? " (not checked)" : ""));
+      }
       for (const vm of Object.keys(loss.without_a_place)) places.set(vm, "none");
     }
     return places;

@@ -24,6 +24,7 @@ export interface Survival {
     quorate: boolean;
     places: Record<string, number>;
     without_a_place: Record<string, string>;
+    not_checked?: Record<string, string>;
   }[];
 }
 
@@ -67,5 +68,7 @@ function stateOf({ status, rights, away }: Cluster): string {
   if (!status?.quorate || rights === "read" || away) return "";
   const places = status.services.map((service) => `${service.name}${service.owner}${service.frozen}`);
   const hosts = status.members.map((member) => `${member.state}${member.mode}`);
-  return [status.config_version, status.disarmed?.until, status.locked, ...hosts, ...places].join(" ");
+  // The hosts' findings change the result too, and show as alarms.
+  const { alarms } = status;
+  return [status.config_version, status.disarmed?.until, status.locked, ...hosts, ...places, ...alarms].join(" ");
 }

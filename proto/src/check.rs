@@ -90,6 +90,12 @@ pub enum FindingKind {
     ShutdownDelay,
     /// The watchdog's driver is blacklisted, so it is not loaded at boot.
     WatchdogDriver,
+    /// The last start of the VM on this host has failed, or a migration could not start its QEMU here.
+    FailedStart,
+    /// One need of the VM cannot be checked without a start, such as the value of a private secret.
+    Unverifiable,
+    /// Several VMs listen on the same fixed port, so none of them can start on a host that runs another one.
+    SharedPort,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -103,16 +109,30 @@ impl FindingKind {
         matches!(
             self,
             Definition | Storage | Network | Cpu | Machine | Firmware | Device | Secret | Resource | HugePages
-        )
+        ) || self == Self::FailedStart
+    }
+
+    /// Whether it is about the definitions of several VMs, so that it does not matter which host has reported it.
+    #[must_use]
+    pub fn is_between_vms(self) -> bool {
+        matches!(self, Self::Conflict | Self::SharedPort)
     }
 
     /// Whether a new finding of this kind after an update suggests that the update has damaged the host.
     ///
-    /// The exceptions are settings that Belay 0.3 did not check, and that keep no VM from running. They would look like
+    /// The exceptions are settings that an older Belay did not check, and that keep no VM from running. They would look like
     /// a regression caused by the update that installs a newer Belay.
     #[must_use]
     pub fn suggests_bad_update(self) -> bool {
-        !matches!(self, Self::SkippedProgram | Self::ForwardDelay | Self::ShutdownDelay | Self::WatchdogDriver)
+        !matches!(
+            self,
+            Self::SkippedProgram
+                | Self::ForwardDelay
+                | Self::ShutdownDelay
+                | Self::WatchdogDriver
+                | Self::Unverifiable
+                | Self::SharedPort
+        )
     }
 }
 
@@ -186,6 +206,7 @@ crate::since! {
         SERVICES: Resource;
         V0_3: AfterBoot;
         V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages, ForwardDelay, ShutdownDelay, WatchdogDriver;
+        V0_5: FailedStart, Unverifiable, SharedPort;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

@@ -613,6 +613,11 @@ pub enum Observation {
     LinkIsBack,
     /// Something has happened to a lock on one of its disks. The epoch does not matter.
     DiskLock(LockNews),
+    /// libvirt could not start its QEMU: on this host, or during a migration on the target.
+    QemuDidNotStart {
+        /// libvirt's error.
+        error: String,
+    },
 }
 
 #[cfg(test)]

@@ -240,7 +240,8 @@ pub enum ClusterRequest {
         /// The VM.
         vm: ServiceName,
     },
-    /// The file systems of a VM that ran twice have been checked (`belay vm clear-alarm`).
+    /// The file systems of a VM that ran twice have been checked, or the cause of its failed starts is gone
+    /// (`belay vm clear-alarm`).
     ClearAlarm {
         /// The VM.
         vm: ServiceName,

@@ -7,6 +7,7 @@
 use crate::direct_read::{read_block, storage_failure};
 use crate::threads::{lock, spawn};
 use belay_system::file::as_root_or_owner;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileTypeExt;
@@ -48,6 +49,7 @@ impl StorageProber {
 
     pub(crate) fn probe(&self, path: &Path) -> ProbeResult {
         self.probe_with(path, |path| {
+            let path = &*as_libvirt_sees(path);
             let kind = path.symlink_metadata().and_then(|_| path.metadata())?.file_type();
             // Read a block too, because the kernel may serve cached attributes for a minute after the server has
             // stopped responding.
@@ -110,6 +112,13 @@ impl StorageProber {
 
 fn folder_of(path: &Path) -> PathBuf {
     path.parent().unwrap_or(path).to_owned()
+}
+
+/// The daemon's unit has its own `/tmp` and `/var/tmp`. Those of libvirt are reached through the root of process 1.
+fn as_libvirt_sees(path: &Path) -> Cow<'_, Path> {
+    let root = Path::new("/proc/1/root");
+    let is_hidden = (path.starts_with("/tmp") || path.starts_with("/var/tmp")) && !path.exists() && root.exists();
+    if is_hidden { root.join(path.strip_prefix("/").unwrap_or(path)).into() } else { path.into() }
 }
 
 #[cfg(test)]

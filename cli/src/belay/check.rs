@@ -3,6 +3,7 @@
 //! With `--survives`, it checks that all services could be placed after the loss of any hosts. With `--protected`, it
 //! checks that each host could be fenced.
 
+use crate::shared::checks::AS_FAR_AS_CHECKED;
 use crate::shared::config::findings::{open, print_findings, refuse_new_mistakes};
 use crate::shared::config::{corosync, exposure, fence_agents, missing_on_hosts, ocf_agents, secret_files};
 use crate::shared::console::{Console, Failure, plain};
@@ -138,6 +139,9 @@ fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Res
                 let _ = writeln!(out, "without {names}: {name} has no host: {reason}");
             }
         }
+        for (name, reason) in &loss.not_checked {
+            let _ = writeln!(out, "without {names}: {name} may not start on {reason}");
+        }
     }
     report_unknown_sizes(&survival, state, &mut out);
     let unmanaged = state.unmanaged_names();
@@ -149,15 +153,16 @@ fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Res
         );
     }
     let survives = survival.survives_all() && !survival.losses.is_empty();
-    let _ = writeln!(out, "{}", verdict(survives, hosts, &harmful));
+    let is_checked = survival.losses.iter().all(|loss| loss.not_checked.is_empty());
+    let _ = writeln!(out, "{}", verdict(survives, is_checked, hosts, &harmful));
     console.print_result(&survival, |_, _| plain(&out))?;
     Ok(if survives { 0 } else { simulation::NO_PLACE_STATUS })
 }
 
-fn verdict(survives: bool, hosts: usize, harmful: &[String]) -> String {
+fn verdict(survives: bool, is_checked: bool, hosts: usize, harmful: &[String]) -> String {
     let hosts = if hosts == 1 { "any one host".to_owned() } else { format!("any {hosts} hosts") };
     if survives {
-        format!("The cluster survives the loss of {hosts}.")
+        format!("The cluster survives the loss of {hosts}{}.", if is_checked { "" } else { AS_FAR_AS_CHECKED })
     } else if harmful.is_empty() {
         format!("The cluster has too few hosts to survive the loss of {hosts}.")
     } else if harmful.len() > 3 {

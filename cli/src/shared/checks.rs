@@ -22,6 +22,8 @@ use std::time::{Duration, Instant};
 const ASK_EVERY: Duration = Duration::from_millis(300);
 /// How many VMs a line lists by name before it says "and N more".
 const NAMED: usize = 8;
+/// Ends a verdict that rests on an incomplete check.
+pub(crate) const AS_FAR_AS_CHECKED: &str = ", as far as that could be checked";
 /// The default of `--wait`.
 pub(crate) const WAIT: Span = Span::seconds(120);
 

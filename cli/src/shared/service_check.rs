@@ -3,7 +3,7 @@
 //!
 //! The command waits for the results, and prints each finding once, with all the names that it applies to.
 
-use super::checks::{self, command, names, several};
+use super::checks::{self, AS_FAR_AS_CHECKED, command, names, several};
 use super::console::{Console, Failure};
 use super::daemon::{connect_and_warn, named_service};
 use super::request::TIMEOUT_STATUS;
@@ -101,12 +101,17 @@ fn screen(results: &ChecksReply, status: &Status, kind: &str, one: Option<&Servi
     if one.is_some() && !results.unprotected.is_empty() {
         out.pop();
     }
+    let is_unchecked = |report: &CheckReport| {
+        matches!(report.finding.kind, FindingKind::NotChecked | FindingKind::Unverifiable)
+            && !concerned(report, kind).is_empty()
+    };
+    let limit = if results.findings.iter().any(is_unchecked) { AS_FAR_AS_CHECKED } else { "" };
     let _ = match (one, results.unprotected.len()) {
-        (Some(one), 0) => writeln!(out, "{one} can run on two hosts or more."),
+        (Some(one), 0) => writeln!(out, "{one} can run on two hosts or more{limit}."),
         (Some(_), _) => Ok(()),
         (None, 0) if all == 0 => writeln!(out, "There is no {noun}; see: belay {kind} add --help"),
-        (None, 0) if all == 1 => writeln!(out, "The {noun} can run on two hosts or more."),
-        (None, 0) => writeln!(out, "Each of the {all} {noun}s can run on two hosts or more."),
+        (None, 0) if all == 1 => writeln!(out, "The {noun} can run on two hosts or more{limit}."),
+        (None, 0) => writeln!(out, "Each of the {all} {noun}s can run on two hosts or more{limit}."),
         (None, _) if all == 1 => writeln!(out, "The {noun} is unprotected."),
         (None, 1) => writeln!(out, "1 of {all} {noun}s is unprotected."),
         (None, count) => writeln!(out, "{count} of {all} {noun}s are unprotected."),
@@ -127,7 +132,7 @@ fn findings(results: &ChecksReply, status: &Status, kind: &str) -> String {
         let _ = writeln!(out, "{}", several(concerned));
         for report in reports {
             // A conflict is between definitions, so it would be misleading to name the hosts that reported it.
-            let conflict = report.finding.kind == FindingKind::Conflict;
+            let conflict = report.finding.kind.is_between_vms();
             let hosts = if conflict { String::new() } else { format!("{}: ", names(&report.hosts, status)) };
             let _ = writeln!(out, "  {hosts}{}", report.finding.text);
             if let Some(fix) = &report.finding.fix {

@@ -8,7 +8,7 @@ use super::checks::{Checks, Step};
 use super::definitions::{Definitions, Next};
 use super::guests::{GuestCall, GuestWatch};
 use super::job::{
-    CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus,
+    CallOwner, EndedJob, Input, Job, JobContext, Kind, PendingCalls, Task, WakeCause, WorkId, WorkStatus, shorten,
 };
 use super::local_state::LocalStateReports;
 use super::monitor::{DomainMonitor, uri_of};
@@ -209,6 +209,10 @@ impl VmDriver {
             NoticeKind::Event(AgentEvent::DiskLock { name, news }) => {
                 return self.out.extend(self.report_about_lock(name, news).map(VmAction::Report));
             }
+            NoticeKind::Event(AgentEvent::QemuDidNotStart { name, error }) => {
+                let seen = Observation::QemuDidNotStart { error: shorten(error.clone()) };
+                return self.out.extend(self.observation(name, |_| Some(seen)).map(VmAction::Report));
+            }
             NoticeKind::Event(AgentEvent::Connected) => self.definitions.queue_running_vms(),
             NoticeKind::Event(AgentEvent::Carried { name, part, carried }) => {
                 return self.local_state.changed(name, *part, carried.clone());
@@ -221,10 +225,19 @@ impl VmDriver {
     /// The observation for news about a disk lock. The agent announces a release several times, and that matters only
     /// while the VM is stopped, so it is dropped otherwise.
     fn report_about_lock(&self, domain: &str, news: &LockNews) -> Option<EntryPayload> {
+        let matters = |state| *news != LockNews::Released || state == ServiceState::Stopped;
+        self.observation(domain, |state| matters(state).then(|| Observation::DiskLock(news.clone())))
+    }
+
+    /// The report of what has been `seen` of a protected domain, which may depend on the state of its VM.
+    fn observation(
+        &self,
+        domain: &str,
+        seen: impl FnOnce(ServiceState) -> Option<Observation>,
+    ) -> Option<EntryPayload> {
         let service = ServiceName::of_kind(&self.settings.kind, domain).ok()?;
         let &Assigned { epoch, state, .. } = self.assignments.services.get(&service)?;
-        let matters = *news != LockNews::Released || state == ServiceState::Stopped;
-        matters.then(|| EntryPayload::Observation { service, epoch, seen: Observation::DiskLock(news.clone()) })
+        Some(EntryPayload::Observation { service, epoch, seen: seen(state)? })
     }
 
     fn answered(&mut self, now: Moment, call: CallId, mut reply: Reply) {

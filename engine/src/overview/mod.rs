@@ -10,6 +10,7 @@ mod disks;
 mod elsewhere;
 mod explain;
 mod faults;
+pub(crate) mod fitness;
 pub(crate) mod hand_over;
 mod hangs;
 mod health;

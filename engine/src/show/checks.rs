@@ -1,15 +1,16 @@
 //! Presents the findings of all hosts' checks, for `belay vm check`, `belay service check` and the alarms.
 
 use crate::overview::Overview;
+use crate::overview::fitness::{Unfitness, Verdicts};
 use crate::state::State;
 use crate::state::checks::threatens_failover;
 use crate::state::membership::record::NodeRecord;
 use belay_config::model::Policy;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::check::{Finding, FindingKind, Found};
+use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::{CheckReport, ChecksReply, Unprotected};
 use belay_proto::{NodeId, ServiceName};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// How many VMs an alarm names.
 const NAMED: usize = 3;
@@ -25,10 +26,7 @@ impl State {
         let silent = nodes
             .filter(|id| !waiting_for.contains(id))
             .filter_map(|id| Some((*id, self.checks().lacks_result(membership, *id)?)));
-        let obstacles = Obstacles {
-            of_hosts: silent.collect(),
-            ..Obstacles::new(overview, &[FindingKind::StorageLock, FindingKind::NotChecked])
-        };
+        let obstacles = Obstacles { of_hosts: silent.collect(), ..Obstacles::new(overview, Unfitness::NotChecked) };
         let unprotected = services.iter().filter_map(|(name, _)| unprotected(overview, name, &obstacles)).collect();
         ChecksReply { waiting_for, findings: all_findings(overview), unprotected }
     }
@@ -37,74 +35,55 @@ impl State {
 /// Groups the findings. Each report lists one finding with all VMs, or all resource groups, that have it on the same
 /// set of hosts.
 fn all_findings(overview: Overview<'_>) -> Vec<CheckReport> {
-    let of_vms = by_hosts(overview, |found| found.vms.iter().map(Some).chain(found.is_of_host().then_some(None)));
-    let of_services = by_hosts(overview, |found| found.services.iter().map(Some));
-    let report =
-        |(finding, hosts): (&Finding, _), vms, services| CheckReport { finding: finding.clone(), vms, services, hosts };
-    let of_vms = of_vms.into_iter().map(|(key, vms)| report(key, vms, Vec::new()));
-    of_vms.chain(of_services.into_iter().map(|(key, services)| report(key, Vec::new(), services))).collect()
-}
-
-/// Groups the names that `concerned` extracts by finding and set of hosts. A name of `None` stands for a finding about
-/// the host itself.
-fn by_hosts<'a, Names: Iterator<Item = Option<&'a String>>>(
-    overview: Overview<'a>,
-    concerned: impl Fn(&'a Found) -> Names,
-) -> BTreeMap<(&'a Finding, Vec<NodeId>), Vec<String>> {
-    let mut hosts: BTreeMap<(&Finding, Option<&String>), Vec<NodeId>> = BTreeMap::new();
+    // A name of `None` stands for a finding about the host itself.
+    let mut hosts: BTreeMap<(bool, &Finding, Option<&str>), Vec<NodeId>> = BTreeMap::new();
     for (id, record) in overview.membership.iter() {
-        for found in &record.check.found {
-            concerned(found).for_each(|name| hosts.entry((&found.finding, name)).or_default().push(id));
+        let of_host = record.check.found.iter().filter(|found| found.is_of_host());
+        let of_services = record.check.of_services();
+        let of_services = of_services.map(|(finding, (kind, name))| (kind != ServiceName::VM, finding, Some(name)));
+        for key in of_host.map(|found| (false, &found.finding, None)).chain(of_services) {
+            hosts.entry(key).or_default().push(id);
         }
     }
-    let mut names: BTreeMap<(&Finding, Vec<NodeId>), Vec<String>> = BTreeMap::new();
-    for ((finding, name), hosts) in hosts {
-        names.entry((finding, hosts)).or_default().extend(name.cloned());
+    let mut names: BTreeMap<(bool, &Finding, Vec<NodeId>), Vec<String>> = BTreeMap::new();
+    for ((is_of_groups, finding, name), hosts) in hosts {
+        names.entry((is_of_groups, finding, hosts)).or_default().extend(name.map(str::to_owned));
     }
-    names
+    let report = |((is_of_groups, finding, hosts), names): ((bool, &Finding, _), _)| {
+        let (vms, services) = if is_of_groups { (Vec::new(), names) } else { (names, Vec::new()) };
+        CheckReport { finding: finding.clone(), vms, services, hosts }
+    };
+    names.into_iter().map(report).collect()
 }
 
-/// An index of the reasons why hosts cannot run services.
-///
-/// When a share is missing, each of a thousand VMs has its own finding, and a linear search per VM would slow down
-/// every status query.
+/// The reasons why hosts do not count as failover targets.
 struct Obstacles<'a> {
-    /// By the kind and the name of a service, and the host.
-    of_services: BTreeMap<(&'a str, &'a str, NodeId), &'a str>,
+    overview: Overview<'a>,
+    verdicts: Verdicts,
+    /// The least that disqualifies a host. The one that already runs the service only has to be able to start it.
+    least: Unfitness,
     /// The hosts that could not check anything.
     of_hosts: BTreeMap<NodeId, &'a str>,
 }
 
 impl<'a> Obstacles<'a> {
-    /// Builds the index. A finding whose kind is in `doubts` disqualifies a host as a failover target, but not the host
-    /// that already runs the service.
-    fn new(overview: Overview<'a>, doubts: &[FindingKind]) -> Self {
-        let mut of_services = BTreeMap::new();
-        let owner = |kind, name| overview.services.get(&ServiceName::of_kind(kind, name).ok()?)?.phase.owner();
-        for (id, record) in overview.membership.iter() {
-            for Found { finding, vms, services } in &record.check.found {
-                let vms = vms.iter().map(|name| (ServiceName::VM, name.as_str()));
-                for (kind, name) in vms.chain(services.iter().map(|name| (ServiceName::RESOURCE_GROUP, name.as_str())))
-                {
-                    if finding.kind.prevents_start() || doubts.contains(&finding.kind) && owner(kind, name) != Some(id)
-                    {
-                        of_services.entry((kind, name, id)).or_insert(finding.text.as_str());
-                    }
-                }
-            }
-        }
-        Self { of_services, of_hosts: BTreeMap::new() }
+    fn new(overview: Overview<'a>, least: Unfitness) -> Self {
+        Self { overview, verdicts: Verdicts::new(overview), least, of_hosts: BTreeMap::new() }
     }
 
-    fn get(&'a self, name: &'a ServiceName, host: NodeId) -> Option<&'a str> {
-        self.of_services.get(&(name.kind(), name.name(), host)).or_else(|| self.of_hosts.get(&host)).copied()
+    fn get(&self, name: &ServiceName, host: NodeId) -> Option<&str> {
+        let is_owner = self.overview.services.get(name).is_some_and(|record| record.phase.owner() == Some(host));
+        let least = if is_owner { Unfitness::NoStart } else { self.least };
+        self.verdicts
+            .get(name, host, least, |other| self.overview.may_run_on(other, host))
+            .or_else(|| self.of_hosts.get(&host).copied())
     }
 
     /// The services of one kind that have an obstacle on some host, and fewer than two usable hosts.
-    fn unprotected(&self, overview: Overview<'_>, kind: &str) -> Vec<Unprotected> {
-        let names: BTreeSet<&str> = self.of_services.keys().filter(|key| key.0 == kind).map(|key| key.1).collect();
-        let names = names.into_iter().filter_map(|name| ServiceName::of_kind(kind, name).ok());
-        names.filter_map(|name| unprotected(overview, &name, self)).collect()
+    fn unprotected(&self, kind: &str) -> Vec<Unprotected> {
+        let has_obstacle = |name| self.overview.membership.iter().any(|(id, _)| self.get(name, id).is_some());
+        let names = self.verdicts.services().filter(|name| name.kind() == kind && has_obstacle(name));
+        names.filter_map(|name| unprotected(self.overview, name, self)).collect()
     }
 }
 
@@ -161,8 +140,8 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
         let vms: Vec<ServiceName> = vms.iter().filter_map(|vm| ServiceName::vm(vm).ok()).collect();
         AlarmKind::VmsConflict.alarm(text).of(&vms)
     });
-    let obstacles = Obstacles::new(overview, &[FindingKind::StorageLock]);
-    let unprotected = obstacles.unprotected(overview, ServiceName::VM);
+    let obstacles = Obstacles::new(overview, Unfitness::NoFailover);
+    let unprotected = obstacles.unprotected(ServiceName::VM);
     let of_volumes = overview.membership.iter().flat_map(|(id, record)| {
         let found = record.check.found.iter().filter(|found| found.finding.kind == FindingKind::LockManager);
         found.map(move |found| {
@@ -179,7 +158,7 @@ pub(super) fn alarms(overview: Overview<'_>) -> Vec<Alarm> {
     } else {
         alarms.extend(unprotected.into_iter().map(|vm| unprotected_alarm(overview, AlarmKind::VmUnprotected, vm)));
     }
-    let services = obstacles.unprotected(overview, ServiceName::RESOURCE_GROUP).into_iter();
+    let services = obstacles.unprotected(ServiceName::RESOURCE_GROUP).into_iter();
     alarms.extend(services.map(|service| unprotected_alarm(overview, AlarmKind::ServiceUnprotected, service)));
     alarms
 }

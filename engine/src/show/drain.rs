@@ -87,8 +87,12 @@ impl State {
         }
         for (name, place) in overview.place_elsewhere(&input, host, &movable, Leaves::ByMigration) {
             let fate = match place {
-                Ok(to) if Abilities::of(name).migrates => migration(overview, name, host, to),
-                Ok(to) => Fate::Restarts(to),
+                Ok(to) => match overview.lacks(name, to) {
+                    // Placement chooses such a host only if no other one has room.
+                    Some(lack) => Fate::Stays(format!("{}: {}", overview.context.node_name(to), lack.text)),
+                    None if Abilities::of(name).migrates => migration(overview, name, host, to),
+                    None => Fate::Restarts(to),
+                },
                 Err(candidates) => Fate::Stays(why_nowhere(overview, name, host, &candidates)),
             };
             services.insert(name.clone(), fate);

@@ -9,13 +9,13 @@
 
 use super::State;
 use super::context::Context;
+use super::failed_starts::FailedStart;
 use super::membership::Membership;
 use super::membership::record::NodeRecord;
-use crate::overview::Overview;
-use belay_proto::check::{Finding, FindingKind, Found};
+use belay_proto::check::{FindingKind, Found};
 use belay_proto::{FeatureGate, Incarnation, NodeId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// The time of the nightly round, 02:00 UTC. Cluster time has no time zone.
@@ -41,6 +41,9 @@ pub struct HostCheck {
     /// When a problem that had kept a VM from this host last cleared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     recovered: Option<Timestamp>,
+    /// The VMs whose last start here has failed for a cause that the checks have not found.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) failed_starts: BTreeMap<ServiceName, FailedStart>,
 }
 
 /// Whether the problem is harmless now, but would matter if another host failed.
@@ -61,6 +64,11 @@ impl Checks {
         let repeats = self.repeats().saturating_add(1);
         self.begin(context);
         self.repeats = context.has(FeatureGate::ChecksBackOff).then_some(repeats);
+    }
+
+    /// Resets the backoff, because there is a new problem to examine.
+    pub(super) fn hurry(&mut self) {
+        self.repeats = None;
     }
 
     pub(crate) fn repeats(&self) -> u32 {
@@ -109,11 +117,11 @@ impl NodeRecord {
     /// Since when this host has been able to run the service, according to its latest check. `None` if that check
     /// failed, was inconclusive, or is older than `first_round` or the running daemon.
     pub(crate) fn passes_check_since(&self, name: &ServiceName, first_round: Option<u64>) -> Option<Timestamp> {
-        let HostCheck { round, by, found, recovered } = &self.check;
+        let HostCheck { round, by, found, recovered, .. } = &self.check;
         let about = |found: &Found| found.is_of_host() || found.names(name);
         let unclear = |found: &Found| found.finding.kind == FindingKind::NotChecked && about(found);
         let is_recent = Some(*round) >= first_round && *by == self.incarnation;
-        (is_recent && self.check.lacks(name).is_none() && !found.iter().any(unclear))
+        (is_recent && self.check.missing_need(name).is_none() && !found.iter().any(unclear))
             .then(|| recovered.unwrap_or_default())
     }
 }
@@ -124,16 +132,11 @@ impl HostCheck {
     }
 
     /// Whether it found a problem that matters for placement or failover, and that may clear without any change to the
-    /// cluster state.
+    /// cluster state, or has not yet looked for the cause of a failed start.
     pub(crate) fn needs_repeating(&self) -> bool {
         let mut kinds = self.found.iter().map(|found| found.finding.kind);
         kinds.any(|kind| kind.prevents_start() || kind == FindingKind::Migration || threatens_failover(kind))
-    }
-
-    /// What keeps a VM or a service from the host.
-    fn lacks(&self, name: &ServiceName) -> Option<&Finding> {
-        let mut found = self.found.iter().filter(|found| found.finding.kind.prevents_start());
-        found.find(|found| found.names(name)).map(|found| &found.finding)
+            || self.failed_starts.values().any(|failure| self.round <= failure.round)
     }
 }
 
@@ -157,31 +160,20 @@ impl State {
         };
         let has_recovered = self.context.has(FeatureGate::FencingIsWeighed) && record.check.found.iter().any(is_gone);
         let recovered = if has_recovered { Some(self.context.time) } else { record.check.recovered };
-        let check = HostCheck { round, by: record.incarnation, found, recovered };
+        let mut check = HostCheck { round, by: record.incarnation, found, recovered, ..HostCheck::default() };
+        let unexplained = record.check.failed_starts.iter().filter(|(vm, _)| check.missing_need(vm).is_none());
+        check.failed_starts = unexplained.map(|(vm, failure)| (vm.clone(), failure.clone())).collect();
         // Reset the backoff for a host that has just started or has a new problem. A long-standing problem on another
         // host must not slow down its checks.
         if check.needs_repeating() && (check.by != record.check.by || !record.check.needs_repeating()) {
-            self.checks.repeats = None;
+            self.checks.hurry();
         }
         self.membership.note_check(from, check);
     }
 }
 
-impl<'a> Overview<'a> {
-    /// What a VM would lack on a host.
-    pub(crate) fn lacks(self, name: &ServiceName, node: NodeId) -> Option<&'a Finding> {
-        self.membership.get(node)?.check.lacks(name)
-    }
-
-    /// The hosts that would lack something for a VM.
-    pub(crate) fn unfit_hosts(self, name: &ServiceName) -> BTreeSet<NodeId> {
-        let lacks = |record: &NodeRecord| record.check.lacks(name).is_some();
-        self.membership.iter().filter(|(_, record)| lacks(record)).map(|(id, _)| id).collect()
-    }
-}
-
 belay_proto::since! {
-    struct HostCheck { FIRST: round, by, found; V0_4: recovered; }
+    struct HostCheck { FIRST: round, by, found; V0_4: recovered; V0_5: failed_starts; }
     struct Checks { FIRST: round, begun; V0_4: repeats; }
 }
 

@@ -144,6 +144,7 @@ impl State {
         if let Some(config) = self.context.cluster() {
             self.definitions.drop_unused(config, self.context.has(FeatureGate::VmsComeBackAsTheyWere));
             self.local_state.drop_unused(config);
+            self.membership.retain_failed_starts(|vm| config.services.contains_key(vm));
         }
         if services.iter().any(|(name, _)| !self.services.contains_key(name)) {
             self.membership.request_inventories(self.term);

@@ -367,6 +367,7 @@ impl DefinitionEditor<'_> {
         let version = record.version;
         self.definitions.changed = self.context.index;
         self.checks.begin(self.context);
+        self.membership.forget_failed_starts(vm, |_| true);
         let mut size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
         size.drop_newer_fields(self.context.protocol);
         self.services.definition_changed(vm, size, former, runs_with_it || owner.is_none());

@@ -20,6 +20,7 @@
 //! | [`definitions`] | the libvirt definitions of VMs |
 //! | [`local_state`] | the TPM state, UEFI variables, snapshots and checkpoints of VMs |
 //! | [`checks`] | the results of host checks: what each host seems to lack for which VM |
+//! | `failed_starts` | the hosts on which the last start of a VM has failed |
 //! | [`hanging_storage`] | the hosts on which storage hangs, and whether they are to be fenced |
 //! | [`renamed`] | VMs that are running under another name |
 //! | [`requests`] | administrators' requests and their answers |
@@ -42,6 +43,7 @@ pub mod corosync;
 pub(crate) mod decision;
 pub mod definitions;
 pub mod delays;
+pub(crate) mod failed_starts;
 pub mod fencing;
 pub mod guard;
 pub mod hanging_storage;
@@ -144,6 +146,11 @@ impl State {
         (self.context.patch, self.context.balances_at) = (None, Some(Timestamp(u64::MAX)));
         // Nobody reads heartbeats in a simulation, so every proof would wait forever.
         self.context.witnesses = witness::Witnesses::default();
+    }
+
+    /// For a what-if simulation, in which a start or a migration that has failed would fail again in each round.
+    pub(crate) fn drop_retries(&mut self, name: &ServiceName) {
+        self.services.drop_retries(name);
     }
 
     /// For a what-if simulation of a failover: see `Context::predicts_failover`.

@@ -9,7 +9,7 @@ use super::journal::RecordedEvent;
 use super::services::record::ServiceRecord;
 use super::{ROUNDS_KEPT, State, fencing, membership, renamed, snapshot, view};
 use crate::life::Phase;
-use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Request, WorkOutcome};
+use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
 use belay_proto::{BootId, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
 use fencing::watchdog;
@@ -46,6 +46,9 @@ impl State {
                     self.definitions.note_missed_start(service);
                     self.definitions.note_edits_in_use(service);
                 }
+            }
+            EntryPayload::Observation { service, epoch, seen: Observation::QemuDidNotStart { error } } => {
+                self.note_failed_start(entry.from, service, *epoch, error);
             }
             EntryPayload::Observation { service, epoch, seen } => {
                 self.change(service, |service| service.apply_observation(entry.from, *epoch, seen));

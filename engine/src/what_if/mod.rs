@@ -1,8 +1,8 @@
 //! What-if simulation: plays an event on a copy of the state, using the same engine that would handle the real event.
 //!
 //! This answers questions such as "what if node2 fails?". All work of the hosts (starts, stops, migrations, fencing)
-//! succeeds instantly, and simulated time jumps ahead to each deadline that the engine waits for. The real cluster is
-//! not touched, and nothing here does I/O.
+//! ends instantly, and fails only where `belay vm check` says so. Simulated time jumps ahead to each deadline that the
+//! engine waits for. The real cluster is not touched, and nothing here does I/O.
 //!
 //! ```text
 //!  copy of the state ──► event: a host fails, a request … ──► apply ──► work ──► simulated outcome ─┐
@@ -20,6 +20,7 @@ pub use protection::{Protection, UnprotectedHost};
 pub use survival::{Loss, Survival, possible_losses};
 
 use crate::life::Phase;
+use crate::overview::fitness::Unfitness;
 use crate::placement::Threshold;
 use crate::state::State;
 use crate::state::membership::record::NodeRecord;
@@ -34,6 +35,7 @@ use belay_proto::migration::BalanceMove;
 use belay_proto::{Index, NodeId, RequestId, ServiceName, Span, Timestamp};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use world::World;
 
 /// How far simulated time may advance after an event. Later deadlines are ignored.
@@ -189,7 +191,14 @@ impl WhatIf {
             SimulatedEvent::Join(node) => self.join(*node)?,
             SimulatedEvent::Request(request) => request_id = self.ask(request),
             SimulatedEvent::Configure(text) => {
-                read(text)?;
+                let config = read(text)?;
+                // The findings are about the services as they are configured now.
+                let before = self.state.config().map(|config| &config.services);
+                let is_unchanged = |name: &ServiceName| {
+                    before.and_then(|all| all.get(name)).map(|it| &it.kind)
+                        == config.services.get(name).map(|it| &it.kind)
+                };
+                Arc::make_mut(&mut self.world.verdicts).retain(is_unchanged);
                 self.apply(EntryPayload::Config { text: text.clone() });
             }
         }
@@ -289,6 +298,7 @@ impl WhatIf {
             if self.work() {
                 continue;
             }
+            std::mem::take(&mut self.world.failed).iter().for_each(|name| self.state.drop_retries(name));
             let Some(due) = self.state.next_deadline().filter(|due| *due <= end) else { return };
             let time = due.max(self.state.time() + Span(1));
             self.apply_from(self.first(), time, EntryPayload::Tick);
@@ -346,6 +356,13 @@ impl WhatIf {
             phase => Some(self.why_lost_services_wait(phase.owner().filter(|owner| !self.online.contains(owner))?)),
         };
         self.state.services().filter_map(|(name, record)| Some((name.clone(), reason(record)?))).collect()
+    }
+
+    /// What a host on which a service would start has not been able to check.
+    #[must_use]
+    pub fn not_checked(&self, name: &ServiceName, host: NodeId) -> Option<String> {
+        let finding = self.world.verdicts.get(name, host, Unfitness::PartlyChecked, |_| false)?;
+        Some(format!("{}: {finding}", self.state.node_name(host)))
     }
 
     /// Why the services of a lost host do not start.

@@ -17,6 +17,9 @@ pub struct Loss {
     pub places: BTreeMap<ServiceName, NodeId>,
     /// Services that have a host now and would have none, each with the reason.
     pub without_a_place: BTreeMap<ServiceName, String>,
+    /// Services whose new host has not been able to check all their needs, each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub not_checked: BTreeMap<ServiceName, String>,
 }
 
 /// The results for all ways to lose a given number of hosts.
@@ -66,8 +69,10 @@ impl Survival {
         let services = what_if.state().overview().services;
         let ran_there = lost.iter().flat_map(|host| services.on(*host)).filter(|(_, old)| is_lost(old));
         let place = |name: &ServiceName| copy.state().service(name).filter(|new| !is_lost(new))?.phase.owner();
-        let places = ran_there.filter_map(|(name, _)| Some((name.clone(), place(name)?))).collect();
-        Ok(Loss { hosts: lost.clone(), quorate: played.quorate, places, without_a_place })
+        let places: BTreeMap<_, _> = ran_there.filter_map(|(name, _)| Some((name.clone(), place(name)?))).collect();
+        let not_checked = places.iter().filter_map(|(name, host)| Some((name.clone(), copy.not_checked(name, *host)?)));
+        let not_checked = not_checked.collect();
+        Ok(Loss { hosts: lost.clone(), quorate: played.quorate, places, without_a_place, not_checked })
     }
 }
 

@@ -1,6 +1,8 @@
-//! The simulated hosts of a what-if simulation. They track what runs where, and all their work succeeds.
+//! The simulated hosts of a what-if simulation. They track what runs where. Their work succeeds, unless
+//! the real hosts' findings say that it would fail.
 
 use crate::life::Phase;
+use crate::overview::fitness::{Unfitness, Verdicts};
 use crate::state::State;
 use crate::work::{Work, WorkKind};
 use belay_proto::entry::{EntryPayload, FenceOutcome, Member, Observation, View, WorkOutcome};
@@ -8,6 +10,7 @@ use belay_proto::health::HealthReport;
 use belay_proto::ring::{RingId, RoundId};
 use belay_proto::{BootId, Incarnation, Index, NodeId, ServiceName, Term};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What runs on which host.
 #[derive(Clone, Debug, Default)]
@@ -19,12 +22,18 @@ pub(super) struct World {
     /// not be done twice.
     done: BTreeSet<(NodeId, ServiceName, Index, &'static str)>,
     fenced: BTreeSet<(NodeId, u32)>,
+    /// What the real hosts have found.
+    pub(super) verdicts: Arc<Verdicts>,
+    /// The services that were running on a host when it lost power.
+    orphans: BTreeSet<ServiceName>,
+    /// The services whose start or migration has failed.
+    pub(super) failed: BTreeSet<ServiceName>,
 }
 
 impl World {
     /// The hosts as the state describes them.
     pub(super) fn of(state: &State) -> Self {
-        let mut world = Self::default();
+        let mut world = Self { verdicts: Verdicts::new(state.overview()).into(), ..Self::default() };
         for (name, record) in state.services() {
             let mut places: BTreeSet<NodeId> = record.extra_copies.keys().copied().collect();
             if matches!(record.phase, Phase::Started { .. } | Phase::Stopping { .. } | Phase::Migrating { .. }) {
@@ -42,7 +51,7 @@ impl World {
 
     /// A host loses power.
     pub(super) fn lose(&mut self, node: NodeId) {
-        self.runs.remove(&node);
+        self.orphans.extend(self.runs.remove(&node).into_iter().flatten());
     }
 
     /// A host is switched on.
@@ -120,8 +129,8 @@ impl World {
     pub(super) fn carry_out(&mut self, node: NodeId, work: &Work) -> Option<EntryPayload> {
         let (of, outcome, word) = match &work.what {
             WorkKind::Start(service) => {
-                self.runs(service.name.clone(), node);
-                (service, WorkOutcome::Started, "start")
+                let failure = self.run_on(node, &service.name).err();
+                (service, failure.map_or(WorkOutcome::Started, |reason| WorkOutcome::StartFailed { reason }), "start")
             }
             WorkKind::Stop(service) => {
                 self.on(node).remove(&service.name);
@@ -139,10 +148,13 @@ impl World {
                 (service, WorkOutcome::Convalesced { trouble: None }, "convalesce")
             }
             WorkKind::Migrate { service, to, .. } => {
-                if self.on(node).remove(&service.name) {
-                    self.runs(service.name.clone(), *to);
+                let result =
+                    if self.on(node).contains(&service.name) { self.run_on(*to, &service.name) } else { Ok(()) };
+                let ok = result.is_ok();
+                if ok {
+                    self.on(node).remove(&service.name);
                 }
-                (service, WorkOutcome::MigrateEnded { ok: true, reason: String::new() }, "migrate")
+                (service, WorkOutcome::MigrateEnded { ok, reason: result.err().unwrap_or_default() }, "migrate")
             }
             WorkKind::Fence(fence) => {
                 let usable = fence.methods.iter().enumerate().find(|(at, _)| !fence.checks.refused.contains_key(at));
@@ -169,6 +181,20 @@ impl World {
         };
         let first = self.done.insert((node, of.name.clone(), work.decided, word));
         first.then(|| EntryPayload::Outcome { service: of.name.clone(), epoch: of.epoch, outcome })
+    }
+
+    /// Runs a service on a host, or returns the finding that prevents that.
+    fn run_on(&mut self, node: NodeId, name: &ServiceName) -> Result<(), String> {
+        let least = if self.orphans.contains(name) { Unfitness::NoFailover } else { Unfitness::NoStart };
+        if let Some(finding) =
+            self.verdicts.get(name, node, least, |other| self.runs.get(&node).is_some_and(|all| all.contains(other)))
+        {
+            self.failed.insert(name.clone());
+            return Err(finding.to_owned());
+        }
+        self.orphans.remove(name);
+        self.runs(name.clone(), node);
+        Ok(())
     }
 
     fn on(&mut self, node: NodeId) -> &mut BTreeSet<ServiceName> {

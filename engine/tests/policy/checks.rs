@@ -1,11 +1,13 @@
 //! The checks whether VMs can run on each host.
 
 use crate::cluster::{Cluster, ONE, THREE, TWO, a};
-use belay_proto::NodeId;
+use belay_engine::Fate;
+use belay_engine::what_if::{Survival, WhatIf};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
-use belay_proto::entry::{ClusterRequest, EntryPayload};
+use belay_proto::entry::{ClusterRequest, EntryPayload, Observation, WorkOutcome};
 use belay_proto::health::HealthReport;
+use belay_proto::{NodeId, ServiceRequest};
 
 fn missing_bridge() -> Finding {
     Finding::new(FindingKind::Network, "there is no bridge br0")
@@ -237,4 +239,114 @@ fn checks_that_find_a_problem_are_repeated_with_exponential_backoff() {
         assert_eq!(cluster.pass(pause - 5).ordered(ONE), None, "{pause}");
         assert!(cluster.pass(5).ordered(ONE).is_some(), "{pause}");
     }
+}
+
+impl Cluster {
+    /// The VM's owner reports that libvirt could not start QEMU.
+    fn qemu_fails(&mut self, owner: NodeId, error: &str) -> &mut Self {
+        let seen = Observation::QemuDidNotStart { error: error.to_owned() };
+        self.apply(owner, EntryPayload::Observation { service: a(), epoch: self.record().epoch, seen });
+        self
+    }
+
+    fn migration_fails(&mut self, to: NodeId, error: &str) {
+        self.ask(ServiceRequest::Migrate { service: a(), target: to });
+        self.qemu_fails(ONE, error).ends(ONE, WorkOutcome::MigrateEnded { ok: false, reason: error.to_owned() });
+        self.ends(ONE, WorkOutcome::Looked { running: true }).ends(to, WorkOutcome::Looked { running: false });
+    }
+
+    /// Whether `vm check`, the alarm, `check --survives` and the forecast of a drain let the VM leave the first host.
+    fn verdicts(&self) -> [bool; 4] {
+        let what_if = WhatIf::of(self.state.clone()).unwrap();
+        let loss = Survival::before(&what_if).play(&what_if, &[ONE].into()).unwrap();
+        [
+            self.state.check_results().unprotected.is_empty(),
+            self.alarm_texts().is_empty(),
+            loss.without_a_place.is_empty(),
+            !matches!(self.state.drain_forecast(ONE).services[&a()], Fate::Stays(_)),
+        ]
+    }
+
+    fn checked_everywhere() -> Self {
+        let mut cluster = Self::new().started_on(ONE);
+        [ONE, TWO, THREE].into_iter().for_each(|node| cluster.checked(node, Some(Vec::new())));
+        cluster
+    }
+}
+
+#[test]
+fn findings_and_failed_starts_give_one_verdict_everywhere() {
+    let mut cluster = Cluster::checked_everywhere();
+    cluster.migration_fails(TWO, "no such filter");
+    assert_eq!(cluster.verdicts(), [true; 4]);
+    cluster.ask(ClusterRequest::CheckVms {});
+    cluster.checked(TWO, None);
+    cluster.checked(THREE, Some(vec![found(missing_bridge(), &["a"])]));
+    assert_eq!(cluster.verdicts(), [false; 4]);
+    let reason = "node2: its QEMU did not start for a migration: no such filter; node3: there is no bridge br0";
+    assert_eq!(cluster.state.check_results().unprotected[0].reason, reason);
+    cluster.ask(ClusterRequest::ClearAlarm { vm: a() });
+    assert_eq!(cluster.verdicts(), [true; 4]);
+}
+
+#[test]
+fn a_host_with_a_failed_start_is_the_last_resort() {
+    let mut cluster = Cluster::checked_everywhere();
+    cluster.migration_fails(TWO, "no such filter");
+    cluster.view(&[TWO, THREE]);
+    cluster.fenced(ONE, 1);
+    assert_eq!(cluster.record().phase.owner(), Some(THREE));
+    cluster.start_fails(THREE);
+    assert_eq!(cluster.record().phase.owner(), Some(TWO));
+    cluster.ends(TWO, WorkOutcome::Started);
+    assert_eq!(cluster.state.check_results().findings, []);
+}
+
+#[test]
+fn a_failed_start_is_forgotten_once_the_checks_follow_its_cause() {
+    let mut cluster = Cluster::checked_everywhere();
+    cluster.migration_fails(TWO, "no bridge");
+    cluster.pass(31).checked(TWO, Some(vec![found(missing_bridge(), &["a"])]));
+    cluster.ask(ClusterRequest::CheckVms {});
+    cluster.checked(TWO, Some(Vec::new()));
+    assert_eq!(cluster.state.check_results().findings, []);
+}
+
+#[test]
+fn a_cause_that_all_hosts_shared_is_gone_once_one_of_them_starts_the_vm() {
+    let mut cluster = Cluster::checked_everywhere();
+    cluster.dies(ONE);
+    for node in [ONE, TWO, THREE] {
+        cluster.qemu_fails(node, &format!("10:0{node} the storage server is down")).start_fails(node);
+    }
+    assert_eq!(cluster.state.check_results().unprotected[0].only, None);
+    let owner = cluster.pass(60).record().phase.owner().unwrap();
+    cluster.ends(owner, WorkOutcome::Started);
+    assert_eq!(cluster.state.check_results().findings, []);
+}
+
+#[test]
+fn what_cannot_be_checked_is_named_and_raises_no_alarm() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    let private = vec![found(Finding::new(FindingKind::Unverifiable, "the secret is private"), &["a"])];
+    [ONE, TWO, THREE].into_iter().for_each(|node| cluster.checked(node, Some(private.clone())));
+    assert_eq!(cluster.verdicts(), [true; 4]);
+    let what_if = WhatIf::of(cluster.state.clone()).unwrap();
+    let loss = Survival::before(&what_if).play(&what_if, &[ONE].into()).unwrap();
+    assert_eq!(loss.not_checked[&a()], "node2: the secret is private");
+}
+
+#[test]
+fn a_vm_cannot_go_to_a_host_on_which_another_one_has_its_port() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.add_vm("b");
+    cluster.inventory(ONE, &["a"]);
+    cluster.inventory(TWO, &["b"]);
+    cluster.inventory(THREE, &[]);
+    let port = found(Finding::new(FindingKind::SharedPort, "port 5950"), &["a", "b"]);
+    [ONE, TWO, THREE].into_iter().for_each(|node| cluster.checked(node, Some(vec![port.clone()])));
+    assert_eq!(cluster.verdicts(), [true; 4]);
+    cluster.ask(ClusterRequest::CheckVms {});
+    cluster.checked(THREE, Some(vec![port, found(missing_bridge(), &["a"])]));
+    assert_eq!(cluster.verdicts(), [false; 4]);
 }

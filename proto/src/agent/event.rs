@@ -98,6 +98,14 @@ pub enum AgentEvent {
         /// What has happened.
         news: LockNews,
     },
+    /// libvirt could not start the domain's QEMU: on this host for a `start`, or on the target for a `migrate`. The event
+    /// precedes the answer.
+    QemuDidNotStart {
+        /// The domain's name.
+        name: String,
+        /// libvirt's error.
+        error: String,
+    },
     /// The set of storage that hangs has changed. The agent also sends this after its first probe.
     StorageHangs {
         /// The domains with disks on that storage, each with the mount point or the device.

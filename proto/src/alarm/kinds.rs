@@ -222,8 +222,9 @@ Vm {
         "[Non-critical resources](services.md#restart-a-single-resource) of the service have failed, and Belay leaves them stopped \
          while the rest keeps running. Repair them, and then start them with `belay convalesce`."
     VmUnprotected "vm-unprotected" "A VM can run on only one host, or on none" ["belay vm check"]
-        "The VM cannot fail over, because the other hosts lack something that it needs. The alarm says what is missing on which \
-         host."
+        "The VM cannot fail over, because the other hosts lack something that it needs, or its last start there has failed. The \
+         alarm says what is wrong on which host. A failed start counts until the VM has run on that host, its definition changes, or \
+         you run `belay vm clear-alarm web1`."
     ManyVmsUnprotected "many-vms-unprotected" "Many VMs can run on only one host, or on none" ["belay vm check"]
         "These VMs cannot fail over. This alarm replaces `vm-unprotected` when more than three VMs are affected. `belay vm check` \
          lists what the other hosts lack."

@@ -47,6 +47,7 @@ crate::since! {
             Unmanaged { version, found };
         V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found; V0_4: holds_starts }, LinkIsBack;
         V0_4: DiskLock(news), ProgramPasses, UncleanStop { reason }, Converges, CpuModel(cpu), Unmigratable(why);
+        V0_5: QemuDidNotStart { error };
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; }

@@ -7,7 +7,7 @@ use crate::dispatcher::OpenCall;
 use crate::native;
 use belay_config::definition::{VmDefinition, portable, portable_running};
 use belay_proto::DefinitionText;
-use belay_proto::agent::{Answer, DomainDefinition, DomainState, Fault, FaultKind};
+use belay_proto::agent::{AgentEvent, Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use virt::connect::Connect;

@@ -4,8 +4,9 @@
 //! result, so the daemon must list the domains on both hosts to learn where the domain is running.
 
 use super::context::{Bandwidth, Context, Session};
-use super::faults::failed;
+use super::faults::{failed, is};
 use super::guest_pause::wake;
+use super::start::report_failed_start;
 use super::{definition, hung_image, needs, restore_metadata};
 use crate::dispatcher::OpenCall;
 use crate::link::keep_alive;
@@ -140,6 +141,14 @@ pub(super) fn migrate(
         if let Ok(Some(job)) = foreign_job(&session, &active.domain) {
             return Ok(Answer::Busy(job));
         }
+        if let Ok(Err(error)) = &result
+            && is_failed_start(error, name)
+            && session.ask("reading the domain", |_| active.domain.is_active()) == Ok(true)
+            && let Ok(xml) =
+                session.ask("reading the domain", |_| active.domain.xml_desc(virt_sys::VIR_DOMAIN_XML_SECURE))
+        {
+            report_failed_start(context, name, &xml, error);
+        }
         // The second closure never runs, because success does not enter this branch.
         return Err(result?.map_or_else(|error| session.fault(&error), |()| failed(String::new())));
     };
@@ -157,6 +166,21 @@ pub(super) fn migrate(
 /// begun has another origin, the QEMU driver.
 fn conflicts_on_target(error: &Error) -> bool {
     error.code() == ErrorNumber::OperationFailed.into() && error.domain() == ErrorDomain::Domain.into()
+}
+
+/// Whether a migration has failed because the target could not start QEMU, so that a failover would fail there too.
+///
+/// libvirt does not say which end an error comes from. The source's refusals, timeouts and broken connections have other
+/// codes or origins. The remaining errors of the migration itself are recognised by their words. In doubt the answer is
+/// no, because a wrong yes raises an alarm.
+fn is_failed_start(error: &Error, name: &str) -> bool {
+    const OF_MIGRATION: [&str; 7] = ["migr", "tls", "x509", "/pki/", "object-add", "ovs port", "lock driver"];
+    use ErrorNumber::{ConfigUnsupported, InternalError, NoNetwork, NoNwfilter, NoSecret, NoStoragePool, SystemError};
+    let codes = [InternalError, SystemError, ConfigUnsupported, NoNetwork, NoNwfilter, NoSecret, NoStoragePool];
+    let message = error.message().replace(&format!("'{name}'"), "").to_lowercase();
+    codes.into_iter().any(|code| is(error, code))
+        && [ErrorDomain::Rpc, ErrorDomain::Remote].into_iter().all(|origin| error.domain() != origin.into())
+        && !OF_MIGRATION.iter().any(|word| message.contains(word))
 }
 
 /// Determines the bandwidth limit that all migrations share. `None` if Belay sets no limit.

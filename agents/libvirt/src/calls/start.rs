@@ -25,9 +25,10 @@ use crate::left_images::check::refuse_outdated;
 use crate::log::log;
 use crate::{lookup, native};
 use belay_config::definition::{Drive, VmDefinition};
-use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault};
+use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault, FaultKind};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
+use belay_system::secrets::Secrets;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -274,9 +275,21 @@ fn create(
             if session.active(name)?.is_some() {
                 return Ok(None);
             }
-            disks.held_lock(&error).map(|held| Some(Answer::DiskLocked(held))).ok_or(fault)
+            if let Some(held) = disks.held_lock(&error) {
+                return Ok(Some(Answer::DiskLocked(held)));
+            }
+            if fault.kind != FaultKind::Unreachable {
+                report_failed_start(context, name, vm.xml, &error);
+            }
+            Err(fault)
         }
     }
+}
+
+/// Reports that libvirt could not start the QEMU of a domain. Its error may quote the passwords in the definition.
+pub(super) fn report_failed_start(context: &Context, name: &str, xml: &str, error: &Error) {
+    let error = Secrets::of_values(belay_config::secrets(xml)).hide(error.message());
+    context.domains.send(AgentEvent::QemuDidNotStart { name: name.to_owned(), error });
 }
 
 /// Defines the domain, with the newest disks that libvirt knows.

@@ -46,9 +46,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
-/// The debounce time for status files. It is short, because libvirt writes one only once per change, and another host
-/// must not start the domain from outdated disks.
-const DISKS_QUIET: Duration = Duration::from_millis(5);
+/// The debounce time for status files and definitions. It is short, because libvirt writes one only once per change, and
+/// another host must not start the domain from outdated disks or without an edit.
+const DEFINITION_QUIET: Duration = Duration::from_millis(5);
 /// The debounce time for TPMs and most other files. It is short, so that a failover does not lose a key that the guest
 /// is already using.
 const QUIET: Duration = Duration::from_millis(100);
@@ -111,7 +111,8 @@ impl LocalStateFiles {
             // and that first change is not missed.
             let _ = create_folder(&this.folders.tpms, 0o711);
             let _ = create_folder(&this.folders.defined, 0o700);
-            this.watch(&this.folders.running, DISKS_QUIET);
+            this.watch(&this.folders.running, DEFINITION_QUIET);
+            this.watch(&this.folders.defined, DEFINITION_QUIET);
             for folder in this.folders.watched() {
                 this.watch(&folder, QUIET);
             }

@@ -102,6 +102,10 @@ pub(super) fn run(
     }
     let without_place = what_if.without_a_place();
     out.push_str(&report::summary(&before, &moves(&before, &what_if, &restarts), &what_if, &without_place));
+    for (name, host) in what_if.places().iter().filter(|(name, host)| before.get(*name) != Some(*host)) {
+        let reason = host.and_then(|host| what_if.not_checked(name, host));
+        warnings.extend(reason.map(|reason| format!("{name} may not start on {reason}")));
+    }
     out.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
     let value = json!({
         "steps": results,
@@ -127,8 +131,7 @@ fn power_loss_warning(simulated: &State, real: Option<&State>, host: NodeId) -> 
     Some(format!("if the BMC of {name} fails with it, its services wait for belay ack-fence instead: {risk}"))
 }
 
-/// Warns about VMs whose storage would keep the locks of the failed hosts. Starts always succeed in a simulation, but
-/// these might not.
+/// Warns about VMs whose storage would keep the locks of the failed hosts.
 fn lock_warnings(simulated: &State, real: &State, failed: &BTreeSet<NodeId>) -> Vec<String> {
     let owner = |vm: &str| simulated.service(&ServiceName::vm(vm).ok()?)?.phase.owner();
     let locks = real.check_results().findings.into_iter().filter(|it| it.finding.kind == FindingKind::StorageLock);

@@ -252,7 +252,7 @@ Example:
         /// The VM
         name: String,
     },
-    /// Clear the alarm about a VM that ran twice (split brain), after you have checked its file systems
+    /// Clear a VM's alarm about a second copy (split brain) or about failed starts, after you have dealt with it
     #[command(after_help = "Example:\n  belay vm clear-alarm db1")]
     ClearAlarm {
         /// The VM

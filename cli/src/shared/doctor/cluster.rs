@@ -45,8 +45,12 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.push(Problem::new("ring", text));
     }
     problems.extend(of_members(&status, &state));
-    problems.extend(without_a_host(&state, &results.unprotected));
-    let of_hosts = results.findings.iter().map(|report| of_report(report, &status));
+    let without_room = without_a_host(&state, &results.unprotected);
+    let all_fail_over = without_room.is_empty() && results.unprotected.is_empty();
+    problems.extend(without_room);
+    // What cannot be checked is no problem that an administrator could solve. `belay vm check` names it.
+    let of_hosts = results.findings.iter().filter(|report| report.finding.kind != FindingKind::Unverifiable);
+    let of_hosts = of_hosts.map(|report| of_report(report, &status));
     let found = by_subject(
         of_hosts.chain(migrations::of_cpus(&state, results)).chain(migrations::of_reboots(&state)).collect(),
     );
@@ -83,7 +87,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         problems.push(Problem { hosts: unchecked, ..Problem::new("unfinished checks", text) });
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
-    let quorum = with_absent_hosts(&status).or_else(|| with_all_hosts(&status, &state));
+    let quorum = with_absent_hosts(&status).or_else(|| with_all_hosts(&status, &state, all_fail_over));
     Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, quorum })
 }
 
@@ -95,7 +99,7 @@ fn by_subject(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems
 }
 
-fn with_all_hosts(status: &Status, state: &State) -> Option<String> {
+fn with_all_hosts(status: &Status, state: &State, all_fail_over: bool) -> Option<String> {
     if status.witnesses.iter().any(|witness| witness.votes && !witness.problems.is_empty()) {
         return Some(
             "Until its tie-breaker works again, this cluster may not survive the loss of half of its hosts.".to_owned(),
@@ -104,7 +108,12 @@ fn with_all_hosts(status: &Status, state: &State) -> Option<String> {
     let is_at_risk = status.members.iter().any(|member| state.power_loss_risk(member.id).is_some());
     let caveat = " But if a host loses power together with its BMC, its VMs stay down until you run belay ack-fence: \
         see \"fencing\" above.";
-    Some(quorum::sentences(state.config()?) + if is_at_risk { caveat } else { "" })
+    let stranded = if all_fail_over || status.members.len() < 2 {
+        ""
+    } else {
+        " Not all VMs and services would find a host: see above."
+    };
+    Some(quorum::sentences(state.config()?) + if is_at_risk { caveat } else { "" } + stranded)
 }
 
 /// The quorum summary while hosts are absent. The usual sentence about how many failures the cluster tolerates would
@@ -211,7 +220,7 @@ fn of_kind(names: &[ServiceName], kind: &str) -> Vec<String> {
 fn of_report(report: &CheckReport, status: &Status) -> Problem {
     let finding = &report.finding;
     // A conflict is between definitions, so it would be misleading to name the hosts that reported it.
-    let hosts = if finding.kind == FindingKind::Conflict { [].iter() } else { report.hosts.iter() };
+    let hosts = if finding.kind.is_between_vms() { [].iter() } else { report.hosts.iter() };
     let (subject, concerned) = if report.services.is_empty() {
         (subject(finding.kind), &report.vms)
     } else {

@@ -80,6 +80,7 @@ pub(crate) fn subject(kind: FindingKind) -> &'static str {
         FindingKind::QuorumDevice => FindingKind::Link,
         FindingKind::StorageLock => FindingKind::StorageSetting,
         FindingKind::WatchdogDriver => FindingKind::Watchdog,
+        FindingKind::SharedPort => FindingKind::Conflict,
         FindingKind::AfterBoot => NEED,
         kind if kind.prevents_start() => NEED,
         kind => kind,

@@ -1,8 +1,8 @@
-//! Finds conflicts between VM definitions: a shared UUID, MAC address, UEFI variable file or writable disk.
+//! Finds conflicts between VM definitions: a shared UUID, MAC address, UEFI variable file, TCP port or writable disk.
 //!
 //! The last is the most dangerous, because two domains that write to one disk corrupt it.
 
-use belay_config::definition::VmDefinition;
+use belay_config::definition::{VmDefinition, fixed_ports};
 use belay_proto::check::{Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,7 @@ enum Claim {
     Mac(String),
     Variables(String),
     Disk(String),
+    Port(String),
 }
 
 impl Claims {
@@ -32,19 +33,30 @@ impl Claims {
         }
     }
 
+    /// Adds the ports on which a VM that is allowed on this host would listen.
+    pub(super) fn add_ports(&mut self, name: &str, xml: &str) {
+        for port in fixed_ports(xml) {
+            self.0.entry(Claim::Port(port)).or_default().insert(name.to_owned());
+        }
+    }
+
     /// A finding for each item that several domains use, with the names of those domains.
     pub(super) fn conflicts(self) -> impl Iterator<Item = (Finding, BTreeSet<String>)> {
         let several = self.0.into_iter().filter(|(_, names)| names.len() > 1);
         several.map(|(claim, names)| {
+            let kind = if matches!(claim, Claim::Port(_)) { FindingKind::SharedPort } else { FindingKind::Conflict };
             let text = match claim {
                 Claim::Uuid(uuid) => format!("their definitions have the same UUID {uuid}: give each its own"),
                 Claim::Mac(mac) => format!("their definitions have the same MAC address {mac}: give each its own"),
                 Claim::Variables(path) => format!("they have their UEFI variables in the same file {path}: give each its own <nvram>"),
+                Claim::Port(port) => format!(
+                    "another VM listens on port {port} too, so they cannot share a host: give each its own, or use autoport='yes'"
+                ),
                 Claim::Disk(path) => format!(
                     "they write to the same disk {path}, which destroys its data: give each its own, or mark it as <shareable/>"
                 ),
             };
-            (Finding::new(FindingKind::Conflict, text), names)
+            (Finding::new(kind, text), names)
         })
     }
 }

@@ -203,6 +203,7 @@ impl Round {
                     self.claims.add(name.name(), &definition, allowed);
                 }
                 if allowed {
+                    self.claims.add_ports(name.name(), &xml);
                     // At the front, so that only a few definitions are in memory.
                     self.waiting.push_front(Step::Ask(name, xml));
                 }

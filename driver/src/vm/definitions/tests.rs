@@ -2,7 +2,7 @@ use super::baseline::with_changed_disks;
 use super::*;
 use crate::vm::job::Kind;
 use belay_proto::OwnershipEpoch;
-use belay_proto::agent::FaultKind;
+use belay_proto::agent::{DomainDefinition, FaultKind};
 use belay_proto::disks::KnownDisk;
 
 mod edits;

@@ -479,6 +479,7 @@ fn domain_of(event: &AgentEvent) -> Option<&str> {
         | AgentEvent::ShuttingDown { name }
         | AgentEvent::IoError { name, .. }
         | AgentEvent::DiskLock { name, .. }
+        | AgentEvent::QemuDidNotStart { name, .. }
         | AgentEvent::Carried { name, .. }
         | AgentEvent::Replaced { name, .. }
         | AgentEvent::Redefined { name } => Some(name),

@@ -60,7 +60,10 @@ impl Replica {
         ) || matches!(
             what,
             EntryPayload::Observation {
-                seen: Observation::Switched { .. } | Observation::DiskLock(_) | Observation::UncleanStop { .. },
+                seen: Observation::Switched { .. }
+                    | Observation::DiskLock(_)
+                    | Observation::UncleanStop { .. }
+                    | Observation::QemuDidNotStart { .. },
                 ..
             }
         );

@@ -157,7 +157,7 @@ impl<'a> WithoutHost<'a> {
         self.members
             .iter()
             .copied()
-            .filter(|id| has_room(*id) && !is_held(*id) && overview.lacks(service, *id).is_none())
+            .filter(|id| has_room(*id) && !is_held(*id) && overview.missing_need(service, *id).is_none())
             .collect()
     }
 

@@ -17,6 +17,7 @@ mod unmanaged;
 use super::checks::HostCheck;
 use super::context::Context;
 use super::delays::{DAY_MS, DAYS_KEPT};
+use super::failed_starts::FailedStart;
 use super::fencing::proof::FencedProof;
 use super::fencing::protection::DeviceReport;
 use super::fencing::watchdog;
@@ -386,6 +387,24 @@ impl Membership {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.check = check;
         }
+    }
+
+    pub(super) fn note_failed_start(&mut self, node: NodeId, vm: &ServiceName, failure: FailedStart) {
+        if let Some(record) = self.nodes.get_mut(&node) {
+            record.check.failed_starts.insert(vm.clone(), failure);
+        }
+    }
+
+    /// Forgets those failed starts of a VM that are `outdated`, and returns whether there were any.
+    pub(super) fn forget_failed_starts(&mut self, vm: &ServiceName, outdated: impl Fn(&FailedStart) -> bool) -> bool {
+        let of_hosts = self.nodes.values_mut().map(|record| &mut record.check.failed_starts);
+        of_hosts.filter(|starts| starts.get(vm).is_some_and(&outdated)).filter_map(|starts| starts.remove(vm)).count()
+            > 0
+    }
+
+    /// Forgets the failed starts of the VMs that are not `kept`.
+    pub(super) fn retain_failed_starts(&mut self, kept: impl Fn(&ServiceName) -> bool) {
+        self.nodes.values_mut().for_each(|record| record.check.failed_starts.retain(|vm, _| kept(vm)));
     }
 
     /// Stores a host's check of the other hosts' fence devices, or discards it with `None`.

@@ -187,10 +187,15 @@ impl ManagedService<'_> {
         }
     }
 
-    /// An administrator has checked the file systems of a VM that ran twice. Returns the answer.
+    /// An administrator has checked the file systems of a VM that ran twice, or has repaired what made its starts fail.
+    /// Returns the answer.
     pub(in crate::state) fn clear_alarm(&mut self, by: &str) -> (Code, String) {
+        let had_failed = self.membership.forget_failed_starts(self.name, |_| true);
+        if had_failed {
+            self.note(EventName::Requested, format!("{by} cleared its failed starts"), Cause::Before);
+        }
         if self.record.ran_twice_on.is_empty() {
-            return (Code::Success, "it had no alarm to clear".to_owned());
+            return (Code::Success, if had_failed { "" } else { "it had no alarm to clear" }.to_owned());
         }
         if let Some(host) = self.record.extra_copies.keys().next() {
             return (Code::Again, format!("a second copy is still running on {}", self.host_name(*host)));

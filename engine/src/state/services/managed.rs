@@ -9,10 +9,10 @@ use crate::overview::Overview;
 use crate::reason::{EventDetail, EventText, VmFault, WaitReason};
 use crate::state::context::Context;
 use crate::state::journal::{Cause, RecordedEvent, event};
-use crate::state::legacy_text;
 use crate::state::membership::Membership;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
+use crate::state::{failed_starts, legacy_text};
 use belay_proto::history::EventName;
 use belay_proto::{Code, FeatureGate, NodeId, ServiceName};
 
@@ -149,6 +149,7 @@ impl ManagedService<'_> {
             record.host_history.ran_on =
                 if self.context.has(FeatureGate::LocalStateFollows) { Some(owner) } else { None };
             record.host_history.may_have_run_on = None;
+            failed_starts::note_success(self.membership, self.name, owner);
         } else {
             // A pending probe of the owner is void in the new phase. `plan/copies.rs` repeats it when needed.
             record.change_copies(ExtraCopy::AskingOwner, ExtraCopy::Tolerated);

@@ -247,6 +247,7 @@ impl ManagedService<'_> {
             | Observation::UncleanStop { .. }
             | Observation::UnmanagedProgram { .. }
             | Observation::LinkIsBack
+            | Observation::QemuDidNotStart { .. }
             | Observation::ResourceFailed { .. }
             | Observation::ResourcesStopped { .. }
             | Observation::ResourcesTouched { .. } => {}

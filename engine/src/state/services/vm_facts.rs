@@ -7,7 +7,7 @@ use super::record::ServiceRecord;
 use crate::life::{Phase, StartWhen};
 use belay_proto::backup::SavedService;
 use belay_proto::entry::GoneReason;
-use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName, Size};
+use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName, Size, Timestamp};
 
 impl ManagedService<'_> {
     /// Updates `has_rested` before the service enters the phase `next`. The present phase counts too, because a VM can
@@ -30,6 +30,14 @@ impl ManagedService<'_> {
 }
 
 impl Services {
+    /// Postpones the pending retries of a service for ever.
+    pub(in crate::state) fn drop_retries(&mut self, name: &ServiceName) {
+        self.change(name, |record| {
+            let retries = [&mut record.attempts.retry_at, &mut record.moves.retry_at];
+            retries.into_iter().flatten().for_each(|at| *at = Timestamp(u64::MAX));
+        });
+    }
+
     /// A host has reported the size of a domain.
     pub(in crate::state) fn note_size(&mut self, vm: &ServiceName, size: Size) {
         self.change(vm, |record| record.size = Some(size));

@@ -136,7 +136,7 @@ pub(crate) fn kind(what: &EntryPayload) -> &'static str {
             Observation::Panicked { .. } => "panicked",
             Observation::Health { .. } | Observation::ProgramPasses => "hang",
             Observation::IoError { .. } | Observation::DiskLock(_) => "io error",
-            Observation::Unknown { .. } => "unknown",
+            Observation::Unknown { .. } | Observation::QemuDidNotStart { .. } => "unknown",
             Observation::ResourceFailed { .. } => "resource failed",
             Observation::ResourcesTouched { .. } | Observation::UncleanStop { .. } => "resources touched",
             Observation::ResourcesStopped { .. } => "resources stopped",

@@ -451,6 +451,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             4 => Observation::Running,
             5 => Observation::Paused { why: self.text().into() },
             6 => Observation::Resumed,
+            7 if self.dice.once_in(2) => Observation::QemuDidNotStart { error: self.text() },
             7 => Observation::Rebooted,
             8 if self.dice.once_in(2) => Observation::DiskLock(LockNews::Released),
             8 => Observation::IoError { detail: self.text().into() },

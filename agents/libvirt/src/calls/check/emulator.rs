@@ -10,23 +10,30 @@ use virt::error::{Error, ErrorNumber};
 /// The native format with which `domain_xml_to_native` returns QEMU's command line.
 const COMMAND_LINE: &str = "qemu-argv";
 
-/// Why libvirt would refuse a definition here.
+/// QEMU's command line, or why libvirt would refuse the definition here. The line is empty for other hypervisors.
 ///
 /// # Errors
 /// When libvirt cannot answer.
-pub(super) fn finding(connect: &Connect, xml: &str) -> Result<Option<Finding>, Error> {
-    let refused = |xml: &str| connect.domain_xml_to_native(COMMAND_LINE, xml, 0).err();
+pub(super) fn command_line(connect: &Connect, xml: &str) -> Result<Result<String, Finding>, Error> {
+    let build = |xml: &str| connect.domain_xml_to_native(COMMAND_LINE, xml, 0);
     let compared = with_early_cpu_check(xml);
     let xml = compared.as_deref().unwrap_or(xml);
-    let Some(mut error) = refused(xml) else { return Ok(None) };
-    if !is_invalid_xml(&error) {
+    // Even for a dry run, libvirt would run the script of an interface.
+    let harmless = if xml.contains("<script") { without_devices_of_host(xml) } else { None };
+    let xml = harmless.as_deref().unwrap_or(xml);
+    let built = build(xml).or_else(|error| match without_devices_of_host(xml) {
+        _ if is_invalid_xml(&error) => Err(error),
         // The cause may be just a missing device or pool, which other checks report one by one. Retry without those, to
         // see whether anything else is wrong.
-        let Some(other) = without_devices_of_host(xml).and_then(|xml| refused(&xml)) else { return Ok(None) };
-        error = other;
-    }
+        Some(xml) => build(&xml),
+        None => Ok(String::new()),
+    });
+    let error = match built {
+        Ok(line) => return Ok(Ok(line)),
+        Err(error) => error,
+    };
     if is(&error, ErrorNumber::NoSupport) {
-        return Ok(None);
+        return Ok(Ok(String::new()));
     }
     if !connect.is_alive()? {
         return Err(error);
@@ -42,7 +49,7 @@ pub(super) fn finding(connect: &Connect, xml: &str) -> Result<Option<Finding>, E
     } else {
         FindingKind::Machine
     };
-    Ok(Some(Finding::new(kind, format!("{text}{}", package_for(&text)))))
+    Ok(Err(Finding::new(kind, format!("{text}{}", package_for(&text)))))
 }
 
 /// Whether the XML itself is invalid, so that no host would accept it.

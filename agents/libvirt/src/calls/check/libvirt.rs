@@ -1,11 +1,10 @@
-//! The checks of a domain that query libvirt: conflicting definitions, networks, storage pools and secrets.
+//! The checks of a domain that query libvirt: conflicting definitions, networks, filters, storage pools and secrets.
 
 use super::candidate::Candidate;
-use super::emulator;
 use crate::calls::faults::{is, unless_missing};
 use crate::calls::needs::{has_volume, networks, pools_with, takes_device};
 use crate::lookup;
-use belay_config::definition::{Location, Needs, Pool, Secret, VmDefinition, Volume};
+use belay_config::definition::{Location, Needs, Pool, Secret, VmDefinition, Volume, network_filters};
 use belay_proto::check::{Finding, FindingKind, NAME};
 use belay_proto::repair::{Repair, start_pool};
 use std::path::Path;
@@ -23,11 +22,15 @@ pub(super) fn findings(
     definition: &VmDefinition,
     needs: &Needs,
 ) -> Result<Vec<Finding>, Error> {
-    let mut found = Vec::new();
-    found.extend(emulator::finding(connect, candidate.xml)?);
-    found.extend(conflicts_with_defined(connect, candidate, definition)?);
+    let mut found = conflicts_with_defined(connect, candidate, definition)?;
     for network in networks(definition) {
         found.extend(check_network(connect, network)?);
+    }
+    for filter in network_filters(candidate.xml) {
+        if connect.lookup_nwfilter_by_name(&filter).is_err_and(|error| is(&error, ErrorNumber::NoNwfilter)) {
+            let text = format!("libvirt has no network filter {filter}: define it with virsh nwfilter-define");
+            found.push(Finding::new(FindingKind::Network, text));
+        }
     }
     let paths: Vec<&Path> = definition.needed_disks().map(|source| Path::new(&source.name)).collect();
     for pool in pools_with(connect, &paths) {
@@ -156,6 +159,10 @@ fn check_secret(connect: &Connect, name: &Secret) -> Result<Option<Finding>, Err
         Some(secret) if secret.xml_desc(0)?.contains("ephemeral='yes'") => {
             let text = format!("libvirt forgets its secret {name} when it restarts: define it with ephemeral='no'");
             return Ok(Some(Finding::new(FindingKind::AfterBoot, text)));
+        }
+        Some(secret) if secret.xml_desc(0)?.contains("private='yes'") => {
+            let text = format!("the value of libvirt's secret {name} is not checked, because it is private");
+            return Ok(Some(Finding::new(FindingKind::Unverifiable, text)));
         }
         Some(_) => return Ok(None),
     };

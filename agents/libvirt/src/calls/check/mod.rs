@@ -1,11 +1,12 @@
 //! `check`: finds out whether a domain could start on this host. It changes nothing, but may refresh a storage pool.
 //!
 //! libvirt builds QEMU's command line without running it, which shows whether this host has the emulator, machine type,
-//! firmware and CPU. Disks, networks and devices are looked up one by one instead, so that the answer names all that
+//! firmware and CPU, and which files and addresses QEMU would use. Disks, networks and devices are looked up one by one instead, so that the answer names all that
 //! are missing, and not just the first.
 
 mod bridges;
 mod candidate;
+mod command_line;
 mod cpus;
 mod emulator;
 mod host;
@@ -38,12 +39,15 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
     let session = context.session(open_call)?;
     let mut found =
         session.ask("checking the domain", |connect| libvirt::findings(connect, candidate, &definition, &needs))?;
+    let built = session.ask("building its command line", |connect| emulator::command_line(connect, candidate.xml))?;
+    let command_line = built.map_err(|refusal| found.push(refusal)).unwrap_or_default();
     // Files and devices can be checked only if the hypervisor is on this machine.
     if context.domains.sees_processes() {
         let (volumes, probes) =
             session.ask("looking its disks up", |connect| Ok(other_disks(connect, candidate.xml)))?;
         needs.disks.extend(volumes);
         found.extend(parts::findings(&context.paths, &definition, &needs));
+        found.extend(command_line::findings(&context.paths, &command_line, candidate.xml, &needs));
         let bridges = session.ask("looking its bridges up", |connect| Ok(bridges::names(connect, &definition)))?;
         found.extend(bridges.iter().filter_map(|bridge| bridges::finding(bridge)));
         let other = disks::on_other_storage(&context.paths, &definition, candidate.disks);

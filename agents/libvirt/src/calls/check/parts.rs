@@ -1,4 +1,4 @@
-//! Checks that this host has the files, bridges and devices that a domain needs, by asking the kernel rather than
+//! Checks that this host has the files and devices that a domain needs, by asking the kernel rather than
 //! libvirt.
 
 use super::images;
@@ -69,7 +69,7 @@ fn disk(paths: &StorageProber, disk: &DiskImages) -> Option<Finding> {
 }
 
 /// Says that a file is missing, and what to do about it.
-fn missing(paths: &StorageProber, path: &str, advice: &str) -> Option<String> {
+pub(super) fn missing(paths: &StorageProber, path: &str, advice: &str) -> Option<String> {
     problem(paths.probe(Path::new(path)), path, advice)
 }
 
@@ -83,13 +83,11 @@ fn problem(probed: ProbeResult, path: &str, advice: &str) -> Option<String> {
 }
 
 fn network(source: &Source) -> Option<Finding> {
-    let what = match source.kind.as_str() {
-        "bridge" => "bridge",
-        "direct" => "network device",
-        _ => return device(source),
-    };
+    if source.kind != "direct" {
+        return device(source);
+    }
     let exists = Path::new("/sys/class/net").join(&source.name).exists();
-    (!exists).then(|| Finding::new(FindingKind::Network, format!("there is no {what} {}", source.name)))
+    (!exists).then(|| Finding::new(FindingKind::Network, format!("there is no network device {}", source.name)))
 }
 
 /// Checks that a passthrough device exists. Types that cannot be looked up in `/sys` are assumed to exist.

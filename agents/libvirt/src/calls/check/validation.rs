@@ -19,7 +19,7 @@ const FAKE: &str = "test:///default";
 /// When libvirt cannot answer.
 pub(super) fn validate(connect: &Connect, xml: &str) -> Result<Objections, Error> {
     let mut found = Objections::default();
-    match emulator::finding(connect, xml)? {
+    match emulator::command_line(connect, xml)?.err() {
         Some(finding) if finding.kind == FindingKind::Definition => found.refused = Some(finding.text),
         Some(finding) => found.notes.push(format!("it cannot start on this host: {}", finding.text)),
         None => {}

@@ -89,7 +89,7 @@ pub(super) fn any_host_can_run(overview: Overview<'_>, hosts: &[NodeId], name: &
     let takes = |id: &NodeId| {
         membership.takes(*id, name)
             && context.allows(policy, *id)
-            && overview.lacks(name, *id).is_none()
+            && overview.missing_need(name, *id).is_none()
             && overview.missing_unit(policy, *id).is_none()
     };
     overview.dependency_missing(policy).is_none() && hosts.iter().any(takes)
