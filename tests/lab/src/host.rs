@@ -20,16 +20,21 @@ pub struct Host {
     pub(crate) thread: Rc<LabThread>,
 }
 
-impl Host {
-    /// Runs a shell command in the host, as root.
+/// A running host, for use in any thread.
+pub struct Shell {
+    name: String,
+    leader: i32,
+}
+
+impl Shell {
+    /// As [`Host::run_within`].
     ///
     /// # Errors
-    /// When the host is off, or the command runs longer than `limit`.
+    /// When the command runs longer than `limit`.
     pub fn run_within(&self, shell: &str, limit: Duration) -> Result<Output> {
-        let leader = self.leader()?.ok_or_else(|| anyhow!("{} is switched off", self.name))?;
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         let mut command = Command::new("nsenter");
-        command.args(["--target", &leader.to_string(), "--all", "--"]);
+        command.args(["--target", &self.leader.to_string(), "--all", "--"]);
         // Drop `CAP_SYS_TIME`: the hosts share this machine's clock, and nsenter keeps its caller's capabilities.
         command.args([
             "/usr/bin/setpriv",
@@ -41,6 +46,33 @@ impl Host {
         ]);
         command.args(["HOME=/root", "LANG=C.UTF-8", "TERM=dumb", "/bin/bash", "-c", &format!("cd / && {shell}")]);
         command::run(&mut command, limit).with_context(|| format!("on {}", self.name))
+    }
+
+    /// The text of a file of the host.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn read(&self, path: &str) -> Result<String> {
+        Ok(std::fs::read_to_string(format!("/proc/{}/root{path}", self.leader))?)
+    }
+}
+
+impl Host {
+    /// Runs a shell command in the host, as root.
+    ///
+    /// # Errors
+    /// When the host is off, or the command runs longer than `limit`.
+    pub fn run_within(&self, shell: &str, limit: Duration) -> Result<Output> {
+        self.shell()?.run_within(shell, limit)
+    }
+
+    /// A way to run commands on this host from other threads, until it is switched off.
+    ///
+    /// # Errors
+    /// When the host is off.
+    pub fn shell(&self) -> Result<Shell> {
+        let leader = self.leader()?.ok_or_else(|| anyhow!("{} is switched off", self.name))?;
+        Ok(Shell { name: self.name.clone(), leader })
     }
 
     /// [`Host::run_within`] with the usual limit.

@@ -31,6 +31,7 @@ mod release;
 mod services;
 mod standstill;
 mod stories;
+mod twins;
 mod two_hosts;
 mod vanished_target;
 mod virt_install;
@@ -42,6 +43,7 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     // `make test` begins the suites in this order, so the long ones come first.
     let suites = [
+        twins::tests(),
         fencing::tests(),
         planned::tests(),
         disks::tests(),

@@ -95,6 +95,8 @@ const ROTATING: &[Group] = &[
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/vanished_target/"]),
     with_hosts("tie-breaker", &["tools"], &["lab/tie_breaker", "engine/unit/node::replica::claim::"]),
     with_hosts("guests", &["tools"], &["lab/linux_guests/", "lab/mixed_hardware/", "lab/host_settings/"]),
+    Group { reads_documents: true, ..with_hosts("twins", &["tools", "guest-tools"], &["lab/twins/"]) },
+    Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },
     with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
     with_hosts("health", &["tools"], &["lab/host_health/", "lab/hangs/", "lab/standstill/", "lab/lab_network/"]),
