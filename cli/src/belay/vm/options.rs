@@ -164,9 +164,9 @@ Example:
     },
     /// Discard the changes that were made to a VM's definition in libvirt
     #[command(after_help = "\
-This also takes back the edits that Belay has adopted by itself since the VM's
-last start, or since you last adopted or set a definition. A running VM keeps the
-changes until it stops.
+If no change is waiting for a decision, this takes back the edits that Belay has
+adopted by itself since it last started the VM, or since you last adopted or set
+a definition. A running VM keeps the changes until it stops.
 
 Example:
   belay vm revert web2")]
