@@ -169,7 +169,7 @@ pub(super) fn with_present_chains(paths: &StorageProber, xml: &str) -> Option<St
             _ if header.backing_file.is_none() => Backing::Nothing,
             (_, None) => Backing::Unknown,
             (Some(path), _) if matches!(paths.probe(&path), ProbeResult::Missing(_)) => Backing::Unknown,
-            // libvirt calls this an encrypted raw image.
+            // The header says `luks` for what the definition calls a raw image with `<encryption>`.
             (Some(path), Some(format)) if format == "luks" => Backing::Local { path, format: "raw".to_owned() },
             (Some(path), Some(format)) => Backing::Local { path, format },
             (None, Some(_)) => Backing::Network,

@@ -168,6 +168,8 @@ fn judge_request(name: &ServiceName, before: &Before, after: &ServiceRecord, evi
         return Some((Invariant::S7, "it is frozen, and something would be done with it".to_owned()));
     }
     let wanted = at_work || after.phase.needs_host();
+    // A start in libvirt enables a VM that was stopped there, and a plan may move it in the same entry, for example
+    // because its host is being drained. That start is the administrator's request.
     let is_asked = evidence.is_asked(name) || before.queued || before.enabled_on == Some(evidence.entry.from);
     (before.phase == Phase::Disabled && wanted && !is_asked)
         .then(|| (Invariant::S7, "it is disabled, and would be started without a request".to_owned()))

@@ -1,8 +1,8 @@
 //! `check`: finds out whether a domain could start on this host. It changes nothing, but may refresh a storage pool.
 //!
 //! libvirt builds QEMU's command line without running it, which shows whether this host has the emulator, machine type,
-//! firmware and CPU, and which files and addresses QEMU would use. Disks, networks and devices are looked up one by one instead, so that the answer names all that
-//! are missing, and not just the first.
+//! firmware and CPU, and which files and addresses QEMU would use. Disks, networks and devices are looked up one by one
+//! instead, so that the answer names all that are missing, and not just the first.
 
 mod bridges;
 mod candidate;
