@@ -336,7 +336,7 @@ rows! { Policy {
     /// first.
     "priority" new: COUNT => priority;
     /// What happens when the guest powers itself off. `recover`: Belay recovers the VM as after a crash, which by default
-    /// restarts it. `stop`: it stays off until an administrator enables it.
+    /// restarts it. `stop`: it stays off until an administrator enables it, or starts it in libvirt.
     // An unknown word is an error: falling back to the default would restart a VM that its user shut down.
     "guest_shutdown" new: Words(
         &["recover", "stop"],
