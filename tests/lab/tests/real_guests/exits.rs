@@ -44,7 +44,10 @@ const EXITS: &[Exit] = &[
 const REVERT: Exit = exit("virsh snapshot-create-as $VM s1 && virsh snapshot-revert $VM s1", &[], 0);
 
 /// Shell functions: one waits until Belay has noticed the exit, and the other then starts the VM on the same host.
-const ENABLE_AGAIN: &str = "is_disabled() { until clustat -s vm:$VM | grep -q disabled; do sleep 0.2; done; }
+// Belay can see that QEMU has exited before libvirt does.
+const ENABLE_AGAIN: &str = "is_disabled() {
+  until clustat -s vm:$VM | grep -q disabled && ! virsh list --name | grep -qx $VM; do sleep 0.2; done
+}
 enable_again() { is_disabled && belay enable $VM --to $HOSTNAME; }";
 
 pub(crate) fn have_their_reasons(cluster: &Cluster) -> Result<()> {
