@@ -11,6 +11,7 @@ pub mod definition;
 mod diagnostic;
 pub mod edit;
 mod encoding;
+pub mod fence_call;
 mod limits;
 mod meaning;
 pub mod model;

@@ -25,6 +25,10 @@ interface Options {
   onOutput?: (text: string) => void;
 }
 
+/** Whether a fence agent has told the power state, as in `config/src/fence_call/answer.rs`. */
+export const hasToldPower = ({ status, output }: Ended) =>
+  status === 0 || (status === 2 && /(^|[^a-z0-9])off($|[^a-z0-9])/i.test(output) && !/Failed:|[Ss]yntax error|usage:/.test(output));
+
 /** Whether a setting of this name is a password, as in `proto/src/secret.rs`. */
 export const isSecret = (name: string) =>
   /pass|pwd|secret|community|token|credential|key|[_-]kg|webhook|(^|[_-])(pw|pin)($|[_-])/i.test(name) && !/([_-](script|file|path)|keyfile)$/i.test(name);

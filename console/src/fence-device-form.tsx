@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import type { Change } from "./change";
-import { type Ended, isSecret, run } from "./commands";
+import { type Ended, hasToldPower, isSecret, run } from "./commands";
 import { Alert, Button, Checkbox, Dialog, DialogBody, Input, NextButtons, Select } from "./patternfly";
 
 interface Parameter {
@@ -136,8 +136,8 @@ export function FenceDeviceForm({ hosts, change, onClose }: Props) {
       </DialogBody>
       {test && test !== "runs" && (
         <Alert
-          tone={test.status === 0 || test.status === 2 ? "success" : "danger"}
-          title={test.status === 0 || test.status === 2 ? "The device responds" : "The test of the device failed"}
+          tone={hasToldPower(test) ? "success" : "danger"}
+          title={hasToldPower(test) ? "The device responds" : "The test of the device failed"}
         >
           {test.status !== 0 && <pre class="output">{test.output.trim()}</pre>}
         </Alert>

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import test from "node:test";
+import { hasToldPower } from "../src/commands";
 import { type Typed, changeOf } from "../src/messages";
 import { hasPassword, optionOf } from "../src/service-form";
 
@@ -16,4 +17,9 @@ test("a resource is one option, and has no password", () => {
   assert.equal(optionOf(resource), "--fs=LABEL=a\\,b:/srv,fstype=xfs,options=ro,nodev");
   const texts = ["options=password=a", "url=db://me:a@host", "password_file=/a", "ping=1"];
   assert.deepEqual(texts.map((more) => hasPassword({ ...resource, more })), [true, true, false, false]);
+});
+
+test("a fence agent that cannot run has not answered, although it exits with 2", () => {
+  const outputs = ["Status: OFF", "", "line 4: syntax error near `off)'", "Failed: Unrecognised action 'off'"];
+  assert.deepEqual(outputs.map((output) => hasToldPower({ status: 2, output })), [true, false, false, false]);
 });

@@ -22,6 +22,23 @@ const SMALL: usize = 100;
 /// The maximum size of an IP packet.
 const LARGEST: usize = 65_535;
 
+/// How long an address is pinged before it counts as silent. This leaves time to repeat a lost ARP request.
+const SILENT_AFTER: Duration = Duration::from_secs(2);
+const PING_EVERY: Duration = Duration::from_millis(50);
+
+/// Pings all of these for up to two seconds, and returns the first address that answers.
+#[must_use]
+pub fn first_to_answer(echoes: &[Echo]) -> Option<IpAddr> {
+    let began = Instant::now();
+    while began.elapsed() < SILENT_AFTER {
+        if let Some(echo) = echoes.iter().find(|echo| echo.exchange()) {
+            return Some(echo.address());
+        }
+        std::thread::sleep(PING_EVERY);
+    }
+    None
+}
+
 /// A raw socket that gets ICMP from one address only.
 #[derive(Debug)]
 pub struct Echo {

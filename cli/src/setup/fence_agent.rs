@@ -5,13 +5,10 @@ use crate::shared::config::{fence_agents, secret_files};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::default_socket;
 use belay_config::edit::Attributes;
-use belay_config::model::{Device, FenceDevice, FenceEffect, KnownAgent};
+use belay_config::fence_call::Power;
+use belay_config::model::{FenceEffect, KnownAgent};
 use belay_config::{FenceAgent, is_secret};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
-
-/// Only a backstop: agents have their own timeouts, which are much shorter unless the administrator has raised them.
-const STATUS_WITHIN: Duration = Duration::from_secs(300);
 
 /// A fence device that belongs to one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,15 +19,19 @@ pub(crate) struct OwnDevice {
 }
 
 impl OwnDevice {
-    /// Checks that the device answers, and reports the power as on. This command is running on `host`, so a device that
-    /// reports "off" belongs to another machine, and would later "prove" that the running host is down.
+    /// Checks that the device answers, and reports the power as on.
     pub(super) fn test(&self, host: &str) -> Result<(), String> {
-        let Self { name, agent, arguments } = self.clone();
-        let used = Device { fence_device: name.clone(), arguments: Vec::new() };
-        if fence_agents::is_on(&FenceDevice { name, agent, arguments }, &used, host, STATUS_WITHIN)? {
-            return Ok(());
-        }
-        Err(format!("it reports that the power is off, so it switches another machine than {host}"))
+        let power = fence_agents::power_by(&self.agent, &self.arguments, host);
+        ensure_on(power.map_err(|error| error.to_string())?, host)
+    }
+}
+
+/// This command is running on `host`, so a device that reports "off" belongs to another machine, and would later "prove"
+/// that the running host is down.
+pub(super) fn ensure_on(power: Power, host: &str) -> Result<(), String> {
+    match power {
+        Power::On => Ok(()),
+        Power::Off => Err(format!("it reports that the power is off, so it switches another machine than {host}")),
     }
 }
 

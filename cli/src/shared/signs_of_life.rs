@@ -4,19 +4,18 @@
 //! changes a host's power. An answer shows that a host is running, but silence proves nothing: the host may be on the
 //! other side of a network partition.
 
-use super::config::{fence_agents, findings, host_file};
+use super::config::fence_agents::{self, NoStatus};
+use super::config::{findings, host_file};
 use super::console::{Console, Failure};
+use belay_config::fence_call::Power;
 use belay_config::model::{Device, Node};
 use belay_config::{Cluster, Validated};
-use belay_system::ping::Echo;
+use belay_system::ping::{Echo, first_to_answer};
 use belay_system::{addresses_in_time, in_parallel};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long to ping a host before it is reported as not answering. This leaves time to repeat a lost ARP request.
-const PING_FOR: Duration = Duration::from_secs(2);
-const PING_EVERY: Duration = Duration::from_millis(50);
 /// The timeout for a fence device. It is short because VMs are down while the administrator waits, and a BMC that has
 /// lost power together with its host never answers.
 const DEVICE_WITHIN: Duration = Duration::from_secs(30);
@@ -66,14 +65,7 @@ fn ping_one(cluster: &Cluster, host: &Node) -> Ping {
     if echoes.is_empty() {
         return Ping::Impossible(obstacle);
     }
-    let began = Instant::now();
-    while began.elapsed() < PING_FOR {
-        if let Some(echo) = echoes.iter().find(|echo| echo.exchange()) {
-            return Ping::Answers(echo.address());
-        }
-        std::thread::sleep(PING_EVERY);
-    }
-    Ping::Silent
+    first_to_answer(&echoes).map_or(Ping::Silent, Ping::Answers)
 }
 
 /// Prints the power status of the hosts according to their fence devices. Returns true if each host has a fence method
@@ -87,12 +79,12 @@ pub(crate) fn read_devices(cluster: &Cluster, hosts: &[&Node], console: &mut Con
         let began = Instant::now();
         let all = hosts.iter().flat_map(|host| switches(cluster, host).map(move |used| (*host, used)));
         Vec::from_iter(all.filter(|(_, used)| used.fence_device == device.name).map(|(host, used)| {
-            let is_on = if began.elapsed() < DEVICE_WITHIN {
-                fence_agents::is_on(device, used, &host.name, DEVICE_WITHIN)
+            let power = if began.elapsed() < DEVICE_WITHIN {
+                fence_agents::power(device, used, &host.name, DEVICE_WITHIN)
             } else {
-                Err("it took too long to answer about other hosts".to_owned())
+                Err(NoStatus::because("it took too long to answer about other hosts"))
             };
-            (host.id, used, is_on)
+            (host.id, used, power)
         }))
     });
     let mut all_are_off = true;
@@ -101,16 +93,16 @@ pub(crate) fn read_devices(cluster: &Cluster, hosts: &[&Node], console: &mut Con
         if own.is_empty() {
             console.print_plain(&format!("{name} has no fence device that reports its power state\n"))?;
         }
-        for (_, Device { fence_device, .. }, is_on) in &own {
-            console.print_plain(&match is_on {
-                Ok(true) => format!("{name} is ON according to {fence_device}, so it may be running VMs\n"),
-                Ok(false) => format!("{name} is off according to {fence_device}\n"),
+        for (_, Device { fence_device, .. }, power) in &own {
+            console.print_plain(&match power {
+                Ok(Power::On) => format!("{name} is ON according to {fence_device}, so it may be running VMs\n"),
+                Ok(Power::Off) => format!("{name} is off according to {fence_device}\n"),
                 Err(why) => format!("{name}: cannot read its fence device {fence_device}: {why}\n"),
             })?;
         }
         all_are_off &= host.methods.iter().any(|method| {
             let mut of_method = own.iter().filter(|(_, used, _)| method.devices.contains(used)).peekable();
-            of_method.peek().is_some() && of_method.all(|(.., is_on)| *is_on == Ok(false))
+            of_method.peek().is_some() && of_method.all(|(.., power)| *power == Ok(Power::Off))
         });
     }
     Ok(all_are_off)

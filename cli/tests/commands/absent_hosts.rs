@@ -61,11 +61,15 @@ fn with_programs(status: Status, conf: &str, agent: &str, line: &str) -> (Comman
     (said(&output), fs::read_to_string(folder.join("calls")).unwrap_or_default())
 }
 
+const OFF: &str = "echo Status: OFF; exit 2";
+
 #[test]
 fn a_permit_shows_what_the_fence_devices_say_and_switches_nothing() {
     for (agent, shown) in [
         ("exit 0", "is ON according to pdu"),
-        ("exit 2", "is off according to pdu"),
+        (OFF, "is off according to pdu"),
+        ("eval 'case in off) esac'", "cannot read its fence device pdu"),
+        ("exit 2", "cannot read its fence device pdu"),
         ("echo s3cret is wrong >&2; exit 1", "cannot read its fence device pdu: ******** is wrong"),
     ] {
         let (said, calls) =
@@ -91,12 +95,12 @@ fn start_alone_ends_the_wait_of_corosync_only_where_that_is_safe() {
     let clean_start = CONF.replace("<clusternodes>", "<fence_daemon clean_start='1'/><clusternodes>");
     let yes = "start-alone --yes --wait 1";
     for (status, conf, agent, line, cancels) in [
-        (booted_alone(MemberState::Lost), CONF, "exit 2", yes, true),
-        (booted_alone(MemberState::Lost), CONF, "exit 2", "start-alone", false),
+        (booted_alone(MemberState::Lost), CONF, OFF, yes, true),
+        (booted_alone(MemberState::Lost), CONF, OFF, "start-alone", false),
         (booted_alone(MemberState::Online), CONF, "exit 0", yes, false),
-        (Status { quorate: false, ..pair(MemberState::Lost) }, CONF, "exit 2", yes, false),
+        (Status { quorate: false, ..pair(MemberState::Lost) }, CONF, OFF, yes, false),
         (booted_alone(MemberState::Unknown), &clean_start, "exit 1", yes, false),
-        (booted_alone(MemberState::Unknown), &clean_start, "exit 2", yes, true),
+        (booted_alone(MemberState::Unknown), &clean_start, OFF, yes, true),
     ] {
         // This daemon never gets quorum.
         let (said, calls) = with_programs(status, conf, agent, line);

@@ -12,9 +12,11 @@
 //! because a device may allow only one session.
 
 use super::attempt::{AttemptContext, AttemptTarget};
-use super::power_cycle::{STATUS, lacks_status, metadata_arguments, with_action};
-use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId, input};
+use super::power_cycle::{STATUS, lacks_status, metadata_arguments};
+use super::timeouts::extra_timeout;
+use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId};
 use crate::Moment;
+use belay_config::fence_call::{self, with_action};
 use belay_engine::work::{DeviceOrder, DeviceTarget};
 use belay_proto::NodeId;
 use belay_proto::entry::{DeviceProblem, EntryPayload, Presence};
@@ -127,7 +129,7 @@ impl DeviceChecks {
             return self.finish(context, Some((false, None, flaw.clone())));
         }
         self.asked_during = self.order.as_ref().and_then(|order| order.members.get(node)).copied();
-        match input::arguments(device, fence_device, name) {
+        match fence_call::arguments(device, fence_device, name) {
             Ok(arguments) => {
                 // If the agent has no `status`, reading its metadata at least shows that it is installed.
                 let (purpose, arguments) = if !fence_device.known().has_status || self.failure.is_some() {
@@ -136,7 +138,7 @@ impl DeviceChecks {
                     (Purpose::Status { device: fence_device.name.clone() }, with_action(&arguments, STATUS))
                 };
                 let target = AttemptTarget { victim: *node, name, attempt: NO_ATTEMPT, unfences: false };
-                let within = context.settings.time_limit + input::extra_timeout(device, fence_device);
+                let within = context.settings.time_limit + extra_timeout(device, fence_device);
                 self.run = Some(context.run(target, &fence_device.agent, arguments, within, purpose, None));
             }
             Err(error) => self.finish(context, Some((false, None, error.to_string()))),

@@ -25,11 +25,12 @@
 //! `status` until the devices of a method report "off".
 
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
-use super::input::{self, InputError};
-use super::power_cycle::{self, with_action};
+use super::power_cycle;
 use super::progress::{Call, MethodProgress, Stage, Watchdog};
+use super::timeouts::extra_timeout;
 use super::{Purpose, QUORUM_POLL, RunEnd, RunId, Silence};
 use crate::Moment;
+use belay_config::fence_call::{self, InputError, with_action};
 use belay_config::model::{Device, FenceDevice, FenceEffect, Method, OffStatus};
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::work::FenceWork;
@@ -254,15 +255,15 @@ impl FenceAttempt {
 
     fn only_switches_on(&self, device: &Device) -> bool {
         let Some(fence_device) = self.work.devices.get(&device.fence_device) else { return false };
-        let arguments = input::arguments(device, fence_device, &self.work.victim_name);
-        arguments.is_ok_and(|arguments| power_cycle::action(&arguments) == Some(power_cycle::ON))
+        let arguments = fence_call::arguments(device, fence_device, &self.work.victim_name);
+        arguments.is_ok_and(|arguments| fence_call::action(&arguments) == Some(power_cycle::ON))
     }
 
     fn build_call(&self, context: &AttemptContext<'_>) -> Result<Call, DeviceError> {
         let device = self.current_device().ok_or(DeviceError::None)?;
         let fence_device = self.work.devices.get(&device.fence_device).ok_or(DeviceError::NotConfigured)?;
-        let arguments = input::arguments(device, fence_device, &self.work.victim_name)?;
-        let within = context.settings.time_limit + input::extra_timeout(device, fence_device);
+        let arguments = fence_call::arguments(device, fence_device, &self.work.victim_name)?;
+        let within = context.settings.time_limit + extra_timeout(device, fence_device);
         let asks_first =
             (self.work.may_be_off || self.work.only_ask || self.is_unverified()) && fence_device.known().has_status;
         let agent = fence_device.agent.clone();
@@ -279,7 +280,7 @@ impl FenceAttempt {
     /// Runs the device, with `off` in place of `reboot`. If no action is configured, the agent's default applies. That
     /// is read from the agent's metadata and cached for all attempts.
     fn split_power_cycle(&mut self, context: &mut AttemptContext<'_>, call: Call) -> Option<AttemptEnd> {
-        let is_cycle = match power_cycle::action(&call.arguments) {
+        let is_cycle = match fence_call::action(&call.arguments) {
             Some(action) => action == power_cycle::REBOOT,
             None => match context.default_actions.get(&call.agent) {
                 Some(default) => default.as_deref() == Some(power_cycle::REBOOT),
@@ -425,7 +426,7 @@ impl FenceAttempt {
                 *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at && !self.work.checks.only_reads;
             let has_configured_timing =
                 ["power_wait", "delay"].iter().any(|name| device.parameter(used, name).is_some());
-            let stays_off = power_cycle::action(&call.arguments) == Some(power_cycle::OFF);
+            let stays_off = fence_call::action(&call.arguments) == Some(power_cycle::OFF);
             if can_see_power_off
                 && stays_off
                 && device.known().off_status == OffStatus::AfterShortWait

@@ -20,16 +20,15 @@ mod attempt;
 mod device_checks;
 mod driver;
 mod fence_attempt;
-mod input;
 mod power_cycle;
 mod progress;
 mod sessions;
 mod switch_on;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 pub use driver::FenceDriver;
-pub use input::text as input_text;
 #[doc(hidden)] // For the fuzz targets.
 pub use power_cycle::default_action_in_metadata;
 

@@ -23,18 +23,6 @@ pub(super) fn metadata_arguments() -> Vec<(String, String)> {
     vec![("action".to_owned(), "metadata".to_owned())]
 }
 
-/// The action in these arguments. If there are several, most agents use the last. `option` is its old name.
-pub(super) fn action(arguments: &[(String, String)]) -> Option<&str> {
-    let told = arguments.iter().rev().find(|(key, _)| key == "action" || key == "option");
-    told.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
-}
-
-/// The same arguments with another action.
-pub(super) fn with_action(arguments: &[(String, String)], action: &str) -> Vec<(String, String)> {
-    let others = arguments.iter().filter(|(key, _)| key != "action" && key != "option").cloned();
-    std::iter::once(("action".to_owned(), action.to_owned())).chain(others).collect()
-}
-
 /// The default action in an agent's metadata: `parameter[@name="action"]/content/@default`.
 #[must_use]
 pub fn default_action_in_metadata(metadata: &str) -> Option<String> {
@@ -63,17 +51,6 @@ fn xml_in(metadata: &str) -> Option<&str> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-
-    fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
-        pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
-    }
-
-    #[test]
-    fn the_last_action_counts_and_is_replaced_wherever_it_stood() {
-        let arguments = pairs(&[("option", "off"), ("port", "2"), ("action", "reboot")]);
-        assert_eq!(action(&arguments), Some("reboot"));
-        assert_eq!(with_action(&arguments, "off"), pairs(&[("action", "off"), ("port", "2")]));
-    }
 
     #[test]
     fn the_default_action_is_read_from_the_metadata() {

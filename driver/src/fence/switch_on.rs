@@ -5,10 +5,11 @@
 
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::fence_attempt::REASON_CHARS;
-use super::input;
-use super::power_cycle::{self, with_action};
+use super::power_cycle;
+use super::timeouts::extra_timeout;
 use super::{Purpose, QUORUM_POLL, RunEnd, RunId};
 use crate::Moment;
+use belay_config::fence_call::{self, with_action};
 use belay_engine::work::SwitchOnWork;
 use belay_proto::entry::FenceOutcome;
 
@@ -97,10 +98,10 @@ impl Attempt for SwitchOnAttempt {
                 self.note_failure("there is no fencedevice of this name in cluster.conf");
                 continue;
             };
-            match input::arguments(device, fence_device, &self.work.victim_name) {
+            match fence_call::arguments(device, fence_device, &self.work.victim_name) {
                 Ok(arguments) => {
                     let arguments = with_action(&arguments, power_cycle::ON);
-                    let within = context.settings.time_limit + input::extra_timeout(device, fence_device);
+                    let within = context.settings.time_limit + extra_timeout(device, fence_device);
                     let device = device.fence_device.clone();
                     let purpose =
                         if self.unfences { Purpose::Unfence { device } } else { Purpose::SwitchOn { device } };

@@ -9,14 +9,10 @@ use crate::shared::console::{Console, Failure, plain};
 use belay_config::Cluster;
 use belay_config::model::Node;
 use belay_proto::control::Status;
-use belay_system::ping::Echo;
+use belay_system::ping::{Echo, first_to_answer};
 use belay_system::{addresses_in_time, in_parallel};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
-
-const PINGS: usize = 10;
-const PING_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Fails if a host of the `old` cluster answers a ping and is not an online member of the `new` one.
 pub(super) fn refuse_if_alive(
@@ -85,7 +81,7 @@ fn ping_outsiders<'a>(
 
 fn answers_ping(address: IpAddr) -> io::Result<bool> {
     let echo = Echo::open(SocketAddr::new(address, 0))?;
-    Ok(!echo.is_this_host() && (0..PINGS).inspect(|_| std::thread::sleep(PING_INTERVAL)).any(|_| echo.exchange()))
+    Ok(!echo.is_this_host() && first_to_answer(&[echo]).is_some())
 }
 
 #[cfg(test)]

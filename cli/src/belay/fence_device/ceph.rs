@@ -96,7 +96,7 @@ pub(super) fn set_up(
         .map(|&(name, value)| (name.into(), value.into()))
         .collect();
     if !dry_run {
-        fence_agents::status(BLOCKLIST_AGENT, &settings)
+        fence_agents::power_by(BLOCKLIST_AGENT, &settings, "")
             .map_err(|reason| Failure::of(format!("Ceph's blocklist cannot be used: {reason}")))?;
     }
     Ok(edits(cluster, settings))

@@ -61,9 +61,9 @@ pub(super) fn arguments(login: &Login<'_>, levels: Levels) -> Result<Attributes,
     for &level in levels {
         for cipher in CIPHERS {
             let device = login.arguments(&[("lanplus", Some("1")), ("cipher", Some(cipher)), ("privlvl", level)]);
-            match fence_agents::status(AGENT, &device) {
-                Ok(()) => return Ok(device),
-                Err(error) => said = error,
+            match fence_agents::power_by(AGENT, &device, "") {
+                Ok(_) => return Ok(device),
+                Err(error) => said = error.to_string(),
             }
         }
     }

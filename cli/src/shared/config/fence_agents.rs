@@ -1,6 +1,7 @@
 //! Asks the fence agents of a configuration for their parameters, and for the power status of hosts.
 
 use super::metadata;
+use belay_config::fence_call::{self, Power};
 use belay_config::model::{Device, FenceDevice};
 use belay_config::{Cluster, FenceAgent};
 use belay_system::program::Program;
@@ -14,7 +15,7 @@ use std::time::Duration;
 pub(super) const FOLDERS: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 /// The timeout for a status query. It is only a backstop: agents have their own timeouts, which are much shorter unless
 /// the administrator has raised them.
-const STATUS_WITHIN: Duration = Duration::from_secs(300);
+pub(crate) const STATUS_WITHIN: Duration = Duration::from_secs(300);
 
 /// Fetches the metadata of the agents that the configuration names. Agents that do not answer are omitted.
 ///
@@ -48,46 +49,35 @@ pub(crate) fn find(name: &str) -> Option<PathBuf> {
     folders.into_iter().filter(|folder| folder.is_absolute()).map(|folder| folder.join(name)).find(executable)
 }
 
-/// Runs the agent's `status` action to test that these arguments work. The power state itself is ignored.
-///
-/// # Errors
-/// The last line of the agent's error output.
-pub(crate) fn status(agent: &str, arguments: &[(String, String)]) -> Result<(), String> {
-    ask_for_power(agent, arguments, STATUS_WITHIN).map(drop)
+/// Why a fence agent could not tell the power state.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", cause_in(.said))]
+pub(crate) struct NoStatus {
+    /// The agent's error output, without passwords.
+    pub(crate) said: String,
 }
 
-/// Whether a configured device says that this host is on. The agent gets its arguments in the same order as from the
-/// daemon.
-///
-/// # Errors
-/// The last line of the agent's error output, without passwords.
-pub(crate) fn is_on(device: &FenceDevice, used: &Device, host: &str, within: Duration) -> Result<bool, String> {
-    let mut arguments = used.arguments.clone();
-    if !arguments.iter().any(|(key, _)| key == "nodename") {
-        arguments.push(("nodename".to_owned(), host.to_owned()));
+impl NoStatus {
+    pub(crate) fn because(cause: &(impl ToString + ?Sized)) -> Self {
+        Self { said: cause.to_string() }
     }
-    arguments.extend(device.arguments.iter().cloned());
-    // An agent obeys the last action on its input. An `action` in the configuration, or one injected after a line break
-    // in a value, would override `status` and could power the host off.
-    arguments.retain(|(key, _)| key != "action" && key != "option");
-    if let Some((key, _)) = arguments.iter().find(|(_, value)| value.contains(['\n', '\r'])) {
-        return Err(format!("attribute {key} contains a line break: remove it in cluster.conf"));
-    }
-    ask_for_power(&device.agent, &arguments, within).map_err(|why| Secrets::of_arguments(&arguments).hide_output(&why))
 }
 
-fn ask_for_power(agent: &str, arguments: &[(String, String)], within: Duration) -> Result<bool, String> {
-    let program = find(agent).ok_or_else(|| format!("{agent} is not installed"))?;
-    let input: String = arguments.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
-    let program = Program::new(program, within).input(format!("action=status\n{input}"));
+/// What a device says about this host. The agent gets the same input as from the daemon.
+pub(crate) fn power(device: &FenceDevice, used: &Device, host: &str, within: Duration) -> Result<Power, NoStatus> {
+    let arguments = fence_call::arguments(used, device, host).map_err(|error| NoStatus::because(&error))?;
+    let program = find(&device.agent).ok_or_else(|| NoStatus { said: format!("{} is not installed", device.agent) })?;
+    let program = Program::new(program, within).input(fence_call::text(&fence_call::with_action(&arguments, "status")));
     // Run it in the foreground, because a `passwd_script` may prompt on the terminal.
-    let output = program.in_foreground().run().map_err(|error| error.to_string())?;
-    match output.status.code() {
-        Some(0) => Ok(true),
-        // Exit status 2 means "off", but some agents also use it for bad arguments, and then print "Failed:".
-        Some(2) if !output.stderr.contains("Failed:") => Ok(false),
-        _ => Err(cause_in(&output.stderr).to_owned()),
-    }
+    let ended = program.in_foreground().run().map_err(|error| NoStatus::because(&error))?;
+    fence_call::power(ended.status.code(), &format!("{}\n{}", ended.stdout, ended.stderr))
+        .ok_or_else(|| NoStatus { said: Secrets::of_arguments(&arguments).hide_output(&ended.stderr) })
+}
+
+/// What a device that is not configured yet says about this host.
+pub(crate) fn power_by(agent: &str, arguments: &[(String, String)], host: &str) -> Result<Power, NoStatus> {
+    let device = FenceDevice { name: String::new(), agent: agent.to_owned(), arguments: arguments.to_vec() };
+    power(&device, &Device { fence_device: String::new(), arguments: Vec::new() }, host, STATUS_WITHIN)
 }
 
 /// The last line that explains a failure. The agents' library ends many messages with a hint at its help.

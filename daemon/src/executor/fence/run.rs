@@ -7,7 +7,8 @@ use super::mask;
 use super::program::{self, Ended, ProgramError};
 use super::starter::Starter;
 use crate::ring::QuorumProbe;
-use belay_driver::fence::{Purpose, Run, RunEnd, Silence, input_text};
+use belay_config::fence_call::{self, Power};
+use belay_driver::fence::{Purpose, Run, RunEnd, Silence};
 use belay_proto::entry::{EntryPayload, SignOfLife};
 use belay_proto::fence_fault::DeviceFault;
 use belay_system::secrets::Secrets;
@@ -16,9 +17,6 @@ use tokio::sync::{mpsc, watch};
 
 /// How much of an agent's output goes into the reason of a failure.
 const REASON_CHARS: usize = 300;
-
-/// What `fencing.py`, the library of the standard agents, prints when the action `off` has found nothing to switch.
-const ALREADY_OFF: &str = "Success: Already OFF";
 
 /// The time between SIGTERM and SIGKILL for an agent that only queries `status`.
 const STATUS_KILL_GRACE: Duration = Duration::from_millis(200);
@@ -98,7 +96,7 @@ async fn run_agent(
         tracing::info!(belay_node = %victim, attempt = run.attempt, %device, agent = %name, "unfencing {victim} with {name}");
     }
     let begun = Instant::now();
-    let input = input_text(&run.arguments);
+    let input = fence_call::text(&run.arguments);
     // Kill a status query quickly, because a fencing may be waiting to use the same device.
     let is_status_query = matches!(run.purpose, Purpose::Status { .. });
     let kill_grace = if is_status_query { settings.kill_grace.min(STATUS_KILL_GRACE) } else { settings.kill_grace };
@@ -111,39 +109,22 @@ async fn run_agent(
             output = %output, "{name} for {victim}: {ended}"
         );
     }
-    Ok(match ended {
+    let said = captured.text();
+    Ok(match (ended, &run.purpose) {
         // Pass on only the metadata, which the driver needs. Other output may contain secrets.
-        Ended::Success if run.purpose == Purpose::Metadata => RunEnd::Succeeded { output: captured.text() },
-        Ended::Success if matches!(run.purpose, Purpose::Fence { .. }) && captured.text().contains(ALREADY_OFF) => {
+        (Ended::Success, Purpose::Metadata) => RunEnd::Succeeded { output: said },
+        (Ended::Success, Purpose::Fence { .. }) if fence_call::was_already_off(&said) => RunEnd::FoundOff,
+        (Ended::Success, _) => RunEnd::Succeeded { output: String::new() },
+        (Ended::Exit(status), Purpose::Status { .. }) if fence_call::power(Some(status), &said) == Some(Power::Off) => {
             RunEnd::FoundOff
         }
-        Ended::Success => RunEnd::Succeeded { output: String::new() },
-        Ended::Exit(2) if matches!(run.purpose, Purpose::Status { .. }) && says_off(&captured.text()) => {
-            RunEnd::FoundOff
+        (Ended::Cancelled, _) => RunEnd::Cancelled,
+        (ended, _) => {
+            let fault =
+                if matches!(ended, Ended::TimeLimit(_)) { DeviceFault::Silent } else { fence_call::fault(&output) };
+            RunEnd::Failed { why: format!("{ended}{}", last_lines(&output)), fault: Some(fault) }
         }
-        Ended::Cancelled => RunEnd::Cancelled,
-        ended => RunEnd::Failed { why: format!("{ended}{}", last_lines(&output)), fault: Some(fault(&ended, &output)) },
     })
-}
-
-/// Classifies a failure by the agent's output, because agents exit with 1 for all failures. The messages come from
-/// `fencing.py`, the library that they share.
-fn fault(ended: &Ended, output: &str) -> DeviceFault {
-    let says = |messages: &[&str]| messages.iter().any(|message| output.contains(message));
-    if matches!(ended, Ended::TimeLimit(_)) || says(&["Connection timed out"]) {
-        DeviceFault::Silent
-    } else if says(&["Unable to connect/login", "Unable to obtain correct plug status"]) {
-        DeviceFault::NoAccess
-    } else {
-        DeviceFault::Other
-    }
-}
-
-/// Whether an agent that exited with 2 has really found the host off, in which case it prints `Status: OFF`.
-///
-/// The exit status alone proves nothing, because a shell or Python also exits with 2 if it cannot run the agent.
-fn says_off(output: &str) -> bool {
-    output.split(|c: char| !c.is_alphanumeric()).any(|word| word.eq_ignore_ascii_case("off"))
 }
 
 /// The last lines of an agent's output as one line. They usually contain the reason of a failure.

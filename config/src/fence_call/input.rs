@@ -1,29 +1,26 @@
-//! Builds the standard input of fence agents, and computes their timeouts.
+//! Builds the standard input of fence agents.
 //!
 //! The input is `key=value` lines, in the order in which `fenced` of the Red Hat Cluster Suite wrote them, so that an
 //! existing `cluster.conf` keeps its meaning.
 
-use super::power_cycle;
-use belay_config::model::{Device, FenceDevice};
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// The most that an agent's timeout is extended by. A longer wait is taken for a typo, and must not block fencing.
-const LONGEST_WAIT_SECONDS: f64 = 3600.0;
-
-/// The agents' default `power_timeout`, which the base timeout already allows for.
-const USUAL_POWER_TIMEOUT_SECONDS: f64 = 20.0;
+use crate::model::{Device, FenceDevice};
 
 /// Why an attribute cannot be passed to an agent. The message names only the attribute, because its value may be a
 /// password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum InputError {
+pub enum InputError {
     /// A line break in a value would start another key.
     #[error("attribute {key} contains a line break or another control character: remove it in cluster.conf")]
-    Control { key: String },
+    Control {
+        /// The attribute.
+        key: String,
+    },
     /// The agent would read this key differently.
     #[error("attribute {key} cannot be passed to an agent: rename it in cluster.conf")]
-    Key { key: String },
+    Key {
+        /// The attribute.
+        key: String,
+    },
 }
 
 /// The arguments for an agent: the attributes of `<device>`, the victim's name, and then those of `<fencedevice>`. If a
@@ -31,7 +28,10 @@ pub(super) enum InputError {
 ///
 /// `fenced` also passed `agent=`. The standard agents ignore that key and warn about it on every call, so it is passed
 /// only if the `<device>` has an `agent` attribute.
-pub(super) fn arguments(
+///
+/// # Errors
+/// When an attribute cannot be written as a line of the input.
+pub fn arguments(
     device: &Device,
     fence_device: &FenceDevice,
     victim: &str,
@@ -54,7 +54,7 @@ pub(super) fn arguments(
     }
     // `option` is the old name of `action`. Current agents ignore it, and would reboot a host that is meant to stay
     // off, so pass it as `action` too. Most agents accept any case, so the value is normalised to lower case.
-    if let Some(action) = power_cycle::action(&arguments).map(|action| action.trim().to_ascii_lowercase()) {
+    if let Some(action) = action(&arguments).map(|action| action.trim().to_ascii_lowercase()) {
         let last = arguments.iter().rev().find(|(key, _)| key == "action" || key == "option");
         if last.is_some_and(|(key, value)| key != "action" || *value != action) {
             arguments.retain(|(key, _)| key != "action");
@@ -70,33 +70,18 @@ pub fn text(arguments: &[(String, String)]) -> String {
     arguments.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
 }
 
-/// How much to add to the base timeout for this device, given its agent's defaults and its parameters.
-///
-/// Without this, the driver would kill the agent of a slow device too early. With `fence_kdump`, the next method would
-/// then cut the power in the middle of a crash dump.
-pub(super) fn extra_timeout(device: &Device, fence_device: &FenceDevice) -> Duration {
-    let value = |name: &str| fence_device.parameter(device, name);
-    let number = |name: &str| value(name)?.parse::<f64>().ok().filter(|s| s.is_finite() && *s > 0.0);
-    let names = device.arguments.iter().chain(&fence_device.arguments).map(|(key, _)| key.replace('-', "_"));
-    let timeouts: BTreeSet<String> =
-        names.filter(|name| name.ends_with("timeout") && name != "power_timeout").collect();
-    // `power_timeout` is really a number of status polls, `stonith_status_sleep` apart. The agent sleeps for
-    // `power_wait` after each outlet.
-    let polling_seconds =
-        number("power_timeout").unwrap_or(USUAL_POWER_TIMEOUT_SECONDS) * number("stonith_status_sleep").unwrap_or(1.0);
-    let outlets = value("plug").unwrap_or_default().split(',');
-    let endless =
-        value("power_timeout") == Some("0") || matches!(value("disable_timeout"), Some("1" | "yes" | "on" | "true"));
-    let waits = [
-        Some(f64::from(fence_device.known().extra_seconds)),
-        number("delay"),
-        Some((polling_seconds - USUAL_POWER_TIMEOUT_SECONDS).max(0.0)),
-        outlets.map(|_| number("power_wait")).sum(),
-        number("ping_count").map(|count| count * number("ping_interval").unwrap_or(1.0)),
-        endless.then_some(LONGEST_WAIT_SECONDS),
-    ];
-    let sum: f64 = waits.into_iter().chain(timeouts.iter().map(|name| number(name))).flatten().sum();
-    Duration::from_secs_f64(sum.min(LONGEST_WAIT_SECONDS))
+/// The action in these arguments. If there are several, most agents use the last. `option` is its old name.
+#[must_use]
+pub fn action(arguments: &[(String, String)]) -> Option<&str> {
+    let told = arguments.iter().rev().find(|(key, _)| key == "action" || key == "option");
+    told.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
+}
+
+/// The same arguments with another action.
+#[must_use]
+pub fn with_action(arguments: &[(String, String)], action: &str) -> Vec<(String, String)> {
+    let others = arguments.iter().filter(|(key, _)| key != "action" && key != "option").cloned();
+    std::iter::once(("action".to_owned(), action.to_owned())).chain(others).collect()
 }
 
 #[cfg(test)]
@@ -105,6 +90,13 @@ mod tests {
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
+    }
+
+    #[test]
+    fn the_last_action_counts_and_is_replaced_wherever_it_stood() {
+        let arguments = pairs(&[("option", "off"), ("port", "2"), ("action", "reboot")]);
+        assert_eq!(action(&arguments), Some("reboot"));
+        assert_eq!(with_action(&arguments, "off"), pairs(&[("action", "off"), ("port", "2")]));
     }
 
     fn lines(device: &[(&str, &str)], fence_device: &[(&str, &str)]) -> Result<String, InputError> {
@@ -144,27 +136,5 @@ mod tests {
         }
         assert!(lines(&[("a\nb", "1")], &[]).is_err());
         assert!(lines(&[("a=b", "1")], &[]).is_err());
-    }
-
-    #[test]
-    fn configured_waits_extend_the_time_limit_of_an_agent() {
-        let wait = |arguments: &[(&str, &str)]| {
-            let device = Device { fence_device: "d".to_owned(), arguments: pairs(arguments) };
-            extra_timeout(&device, &FenceDevice { name: "d".into(), agent: "fence_apc".into(), arguments: Vec::new() })
-                .as_secs()
-        };
-        assert_eq!(wait(&[("timeout", "120"), ("shell-timeout", "30")]), 150);
-        assert_eq!(wait(&[("power-wait", "40"), ("port", "1,2")]), 80);
-        assert_eq!(wait(&[("power_timeout", "30"), ("stonith_status_sleep", "10")]), 280);
-        assert_eq!(wait(&[("power_timeout", "0")]), 3600);
-        assert_eq!(wait(&[("port", "1")]), 0);
-        assert_eq!(wait(&[("delay", "15"), ("power_wait", "2.5")]), 17);
-        assert_eq!(wait(&[("delay", "15"), ("delay", "3")]), 3);
-        assert_eq!(wait(&[("power_timeout", "20")]), 0);
-        assert_eq!(wait(&[("power_timeout", "90")]), 70);
-        assert_eq!(wait(&[("delay", "1e12")]), 3600);
-        for nonsense in ["", "-4", "soon", "inf", "NaN"] {
-            assert_eq!(wait(&[("delay", nonsense)]), 0, "{nonsense}");
-        }
     }
 }
