@@ -66,6 +66,11 @@ bmc mismatch password --bmc-fingerprint "$(printf %064d 0)"
 printf '\n== requests\n'; cat log
 bmc login wrong --bmc-fingerprint "$fingerprint"
 bmc accepted password --bmc-fingerprint "$(echo "$fingerprint" | tr -d : | tr A-F a-f)"
+# Another machine answers when the command fetches the certificate.
+openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=bmc -keyout other.key -out other 2>other.log
+shown=$(openssl x509 -in other -noout -fingerprint -sha256 | cut -d= -f2)
+printf '%s\n' '#!/bin/sh' "test \$1 != s_client || exec cat $HOST/other" 'exec /usr/bin/openssl "$@"' >bin/openssl; chmod 755 bin/openssl
+bmc swapped password --bmc-fingerprint "$shown"; rm bin/openssl
 cp certificate /etc/ssl/certs/ca-certificates.crt
 bmc trusted password"#;
     let stored = r#"agent="fence_redfish" ipaddr="192.0.2.12" login="fence" passwd="se&quot;c\ret" systems_uri="/redfish/v1/Systems/On1""#;
@@ -77,6 +82,7 @@ bmc trusted password"#;
             ("requests", &["GET /redfish/v1/ ", "!Systems"]),
             ("login", &["Check the password", NO_DEVICE]),
             ("accepted", &[stored, r#"ssl_insecure="1""#, "will NOT verify"]),
+            ("swapped", &["does not match pinned public key", NO_DEVICE]),
             ("trusted", &[stored, r#"ssl_secure="1""#, "!insecure"]),
         ],
     );
@@ -106,7 +112,7 @@ grep '<fencedevice ' /etc/cluster/cluster.conf"#;
             (
                 "typed",
                 &[
-                    "cannot pin a certificate",
+                    "without checking any certificate",
                     "The number of node1: The number of node1: ",
                     r#"systems_uri="/redfish/v1/Systems/On"#,
                 ],
@@ -135,6 +141,24 @@ bmc fallback password --bmc-fingerprint "$fingerprint""#;
             ("chosen", &["fence_redfish"]),
             ("operator", &[&format!(r#"{stored} privlvl="operator"/>"#)]),
             ("fallback", &[r#"agent="fence_redfish""#]),
+        ],
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn ipmi_stops_at_a_wrong_password_and_refuses_a_machine_that_is_off() {
+    let script = r#"
+ipmi
+printf '%s\n' '#!/bin/sh' 'tee -a $HOST/input | /usr/sbin/fence_ipmilan' >bin/fence_ipmilan; chmod 755 bin/fence_ipmilan
+bmc mistyped password --bmc-protocol ipmi; echo "logins: $(grep -c cipher=3 input)"
+sed -i s/power:1/power:0/ chassis
+bmc off wrong"#;
+    check(
+        script,
+        &[
+            ("mistyped", &["Check the password", "logins: 1", NO_DEVICE]),
+            ("off", &["switches another machine than node1", NO_DEVICE]),
         ],
     );
 }

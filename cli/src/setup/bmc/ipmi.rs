@@ -1,8 +1,11 @@
 //! Finds the settings with which `fence_ipmilan` can log in to a BMC.
 
 use super::login::Login;
+use crate::setup::fence_agent::ensure_on;
 use crate::shared::config::fence_agents;
 use belay_config::edit::Attributes;
+use belay_config::fence_call;
+use belay_proto::fence_fault::DeviceFault;
 use belay_system::program::Program;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, UdpSocket};
@@ -20,6 +23,13 @@ pub(super) const BOTH_LEVELS: Levels = &[None, Some("operator")];
 /// The IPMI cipher suites to try, the stronger one first. The one that works is stored, because a wrong one would delay
 /// each later call by some seconds.
 const CIPHERS: [&str; 2] = ["17", "3"];
+
+/// What `ipmitool -v` prints if the BMC knows the user under another password. The agent passes that option with
+/// `verbose_level=2`.
+const WRONG_PASSWORD: &str = "RAKP 2 HMAC is invalid";
+/// The agent prints the same error whenever ipmitool fails, so this lists the likely causes.
+const LOGIN_FAILED: &str =
+    "the login failed. Check the password and the user, then the address, and that IPMI over LAN is on";
 
 const PORT: u16 = 623;
 /// The request "Get Channel Authentication Capabilities", with which each session begins. It has no credentials.
@@ -55,22 +65,23 @@ pub(super) fn answers(login: &Login<'_>) -> bool {
     belay_system::addresses(login.address).into_iter().any(|address| greet(address).unwrap_or(false))
 }
 
-/// Finds the arguments with which the fence agent can use the BMC.
-pub(super) fn arguments(login: &Login<'_>, levels: Levels) -> Result<Attributes, String> {
-    let mut said = String::new();
+/// Finds the arguments with which the fence agent can use the BMC of this host.
+pub(super) fn arguments(login: &Login<'_>, levels: Levels, host: &str) -> Result<Attributes, String> {
+    let mut cause = String::new();
     for &level in levels {
         for cipher in CIPHERS {
             let device = login.arguments(&[("lanplus", Some("1")), ("cipher", Some(cipher)), ("privlvl", level)]);
-            match fence_agents::power_by(AGENT, &device, "") {
-                Ok(_) => return Ok(device),
-                Err(error) => said = error.to_string(),
+            let verbose = [&device[..], &[("verbose_level".to_owned(), "2".to_owned())]].concat();
+            match fence_agents::power_by(AGENT, &verbose, host) {
+                Ok(power) => return ensure_on(power, host).map(|()| device),
+                // No other setting would help, and BMCs lock an account after a few failed logins.
+                Err(error) if error.said.contains(WRONG_PASSWORD) => return Err(LOGIN_FAILED.to_owned()),
+                Err(error) if fence_call::fault(&error.said) == DeviceFault::NoAccess => {
+                    LOGIN_FAILED.clone_into(&mut cause)
+                }
+                Err(error) => cause = error.to_string(),
             }
         }
     }
-    // The agent prints this text whenever ipmitool fails, without the reason, so list the likely causes.
-    if said.contains("Unable to obtain correct plug status") {
-        "the login failed. Check the password and the user, then the address, and that IPMI over LAN is on"
-            .clone_into(&mut said);
-    }
-    Err(said)
+    Err(cause)
 }

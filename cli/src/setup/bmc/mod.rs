@@ -77,8 +77,8 @@ pub(super) fn ask(name: &str, arguments: &HostArgs, console: &mut Console) -> Re
 /// Finds a device that works. Each failed IPMI login can take many seconds, so this first asks without credentials
 /// which protocols the BMC speaks.
 fn detect(host: &str, login: &Login<'_>, options: &HostArgs, console: &mut Console) -> Result<OwnDevice, String> {
-    let by_ipmi = |levels| ipmi::arguments(login, levels).map(|arguments| device(host, ipmi::AGENT, arguments));
-    let mut by_redfish = |service: Redfish<'_>| {
+    let by_ipmi = |levels| ipmi::arguments(login, levels, host).map(|arguments| device(host, ipmi::AGENT, arguments));
+    let mut by_redfish = |mut service: Redfish<'_>| {
         let device = device(host, redfish::AGENT, service.arguments(host, options, console)?);
         device.test(host).map(|()| device)
     };

@@ -3,9 +3,9 @@
 //! The agent has two weaknesses that the setup must make up for, or at least name:
 //!
 //! * Without `systems_uri`, it switches the last system that the BMC lists. So that setting is always stored.
-//! * It either verifies the certificate against the host's trusted authorities, or not at all (`ssl_insecure`). It
-//!   cannot pin a certificate. So a fingerprint keeps the password from a wrong address, but not from an attacker who
-//!   can intercept the connections, and it is not stored.
+//! * It either verifies the certificate against the host's trusted authorities, or not at all (`ssl_insecure`). Belay
+//!   could make the BMC's own certificate such an authority, but a BMC that renews it could then no longer fence. So a
+//!   fingerprint protects only the requests of the setup itself, and is not stored.
 
 use super::login::Login;
 use crate::setup::fence_agent::OwnDevice;
@@ -15,8 +15,10 @@ use crate::shared::console::{Console, confirmed};
 use belay_config::edit::Attributes;
 use belay_proto::text::clean;
 use belay_proto::value::bracketed;
+use belay_system::file::Scratch;
 use belay_system::program::{Finished, Program};
 use serde_json::Value;
+use std::ffi::OsStr;
 use std::time::Duration;
 
 pub(super) const AGENT: &str = "fence_redfish";
@@ -34,6 +36,9 @@ pub(super) struct Redfish<'a> {
     login: &'a Login<'a>,
     /// Whether this host's authorities vouch for its certificate.
     is_trusted: bool,
+    /// The public key of the certificate that the administrator has accepted. Each request has a connection of its own,
+    /// and must meet the same key.
+    accepted_key: Option<Scratch>,
     /// The URI of its list of systems.
     systems: String,
 }
@@ -45,7 +50,7 @@ impl<'a> Redfish<'a> {
         if !login.address.chars().all(is_plain) || login.port.is_some_and(|port| port.parse::<u16>().is_err()) {
             return Err("give only its address, and a port if that is not 443".to_owned());
         }
-        let mut service = Self { login, is_trusted: true, systems: String::new() };
+        let mut service = Self { login, is_trusted: true, accepted_key: None, systems: String::new() };
         let mut answer = service.curl(ROOT, "")?;
         if answer.status.code() == Some(UNTRUSTED) {
             service.is_trusted = false;
@@ -58,7 +63,7 @@ impl<'a> Redfish<'a> {
 
     /// The arguments for the agent. In an interactive run, this asks about the certificate and the system if needed.
     pub(super) fn arguments(
-        &self,
+        &mut self,
         host: &str,
         options: &HostArgs,
         console: &mut Console,
@@ -81,11 +86,12 @@ impl<'a> Redfish<'a> {
             .arguments(&[("systems_uri", Some(&uri)), (verification, Some("1"))]))
     }
 
-    fn accept_certificate(&self, options: &HostArgs, console: &mut Console) -> Result<(), String> {
+    fn accept_certificate(&mut self, options: &HostArgs, console: &mut Console) -> Result<(), String> {
         if self.is_trusted && options.bmc_fingerprint.is_none() {
             return Ok(());
         }
-        let found = self.fingerprint()?;
+        let (found, key) = self.certificate()?;
+        self.accepted_key = Some(key);
         match &options.bmc_fingerprint {
             Some(expected) if *expected == found => Ok(()),
             Some(_) => Err(format!(
@@ -95,8 +101,8 @@ impl<'a> Redfish<'a> {
             None if options.is_attended(console) => {
                 let question = format!(
                     "The BMC speaks Redfish, but this host does not trust its certificate. Compare the SHA-256 \
-                     fingerprint with the one that the BMC shows:\n  {found}\n{AGENT} cannot pin a certificate. If you \
-                     accept this one, the hosts will send the BMC's password without checking any certificate.\n\
+                     fingerprint with the one that the BMC shows:\n  {found}\nIf you accept it, the hosts will send the \
+                     BMC's password without checking any certificate, so that fencing still works after a renewal.\n\
                      Accept it?"
                 );
                 let is_accepted = confirmed(&question, console).map_err(|failure| failure.to_string())?;
@@ -109,15 +115,19 @@ impl<'a> Redfish<'a> {
         }
     }
 
-    fn fingerprint(&self) -> Result<String, String> {
+    /// The fingerprint of the certificate that the BMC presents, and a file with its public key.
+    fn certificate(&self) -> Result<(String, Scratch), String> {
         let openssl = |arguments: &[&str], input: String| {
             let ended = Program::new("openssl", ANSWER_WITHIN).args(arguments).input(input).run();
             ended.map(|ended| ended.stdout).map_err(|error| error.to_string())
         };
         let handshake = openssl(&["s_client", "-connect", &self.endpoint()], String::new())?;
-        let said = openssl(&["x509", "-noout", "-fingerprint", "-sha256"], handshake)?;
+        let said = openssl(&["x509", "-noout", "-fingerprint", "-sha256"], handshake.clone())?;
         let (_, fingerprint) = said.trim().split_once('=').ok_or("openssl cannot fetch its certificate")?;
-        Ok(fingerprint.to_owned())
+        let key = openssl(&["x509", "-noout", "-pubkey"], handshake)?;
+        let file =
+            Scratch::file_in(&std::env::temp_dir()).and_then(|file| std::fs::write(file.path(), key).map(|()| file));
+        Ok((fingerprint.to_owned(), file.map_err(|error| format!("cannot write a temporary file: {error}"))?))
     }
 
     /// The URI of the only system, or of the one that the administrator picks. There is no default, because fencing the
@@ -177,6 +187,7 @@ impl<'a> Redfish<'a> {
             .args(["--disable", "--silent", "--show-error", "--globoff", "--noproxy", "*", "--connect-timeout", "15"])
             .args(["--config", "-", "--header", "Accept: application/json", "--write-out", "\n%{http_code}"])
             .args((!self.is_trusted).then_some("--insecure"))
+            .args(self.accepted_key.iter().flat_map(|key| [OsStr::new("--pinnedpubkey"), key.path().as_os_str()]))
             .arg(format!("https://{}{uri}", self.endpoint()))
             .input(settings)
             .run()
