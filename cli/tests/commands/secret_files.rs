@@ -101,3 +101,21 @@ fn a_fence_agent_keeps_its_own_parameters() {
     fs::write(hosts.path(1, "next"), text).unwrap();
     assert!(run(&hosts, "belay config apply next --yes", 0).contains("no change"));
 }
+
+#[test]
+fn a_new_password_is_tried_once_if_a_script_asks_for_that() {
+    let hosts = hosts(CONF);
+    let agent = "#!/bin/sh\ninput=$(cat)\ncase $input in *metadata*) exit 1;; esac\necho >>logins\n\
+                 case $input in *passwd=s3c-new*) exit;; esac\necho \"Failed: not $input\" | tr '\\n' ' ' >&2; exit 1\n";
+    program(&hosts, "fence_site", agent);
+    let logins = || fs::read_to_string(hosts.path(1, "logins")).unwrap_or_default().len();
+    let before = active(&hosts);
+    for change in ["set b1", "add b3 fence_site --host node1 ipaddr=192.0.2.3"] {
+        let said = run(&hosts, &format!("belay fence-device {change} passwd=s3c-typo --test --yes"), 1);
+        assert!(said.contains("Change a password on the device first"), "{said}");
+    }
+    assert_eq!((logins(), active(&hosts)), (2, before));
+    run(&hosts, "belay fence-device set b1 passwd=s3c-new --test --yes", 0);
+    run(&hosts, "belay fence-device set b1 passwd=s3c-next --yes", 0);
+    assert!(logins() == 3 && active(&hosts).contains("s3c-next"));
+}

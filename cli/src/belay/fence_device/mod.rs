@@ -2,6 +2,7 @@
 
 mod ceph;
 mod fallback;
+mod login_test;
 
 use crate::shared::config::change::Approval;
 use crate::shared::config::edits::{make, set, with_settings};
@@ -13,6 +14,7 @@ use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::is_secret;
 use belay_config::model::{Device, FenceDevice, Method, Node};
 use clap::Subcommand;
+use login_test::LoginTest;
 use serde::Serialize;
 use std::path::Path;
 
@@ -43,11 +45,14 @@ Examples:
         #[arg(long = "host", value_name = "HOST[,SETTING=VALUE]")]
         hosts: Vec<String>,
         #[command(flatten)]
+        test: LoginTest,
+        #[command(flatten)]
         how: IdempotentOptions,
     },
     /// Change settings of a fence device, such as its password
     #[command(after_help = "\
-The command prompts for each setting that you name without '='.
+Change a password on the device first. The command prompts for each setting
+that you name without '='.
 
 Examples:
   belay fence-device set bmc-node4 passwd
@@ -58,6 +63,8 @@ Examples:
         /// The new settings, as in the agent's manual page. An empty value removes the setting
         #[arg(value_name = "SETTING[=VALUE]", required = true)]
         settings: Vec<String>,
+        #[command(flatten)]
+        test: LoginTest,
         #[command(flatten)]
         approval: Approval,
     },
@@ -95,10 +102,10 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
         };
         settings.into_iter().map(asked).collect()
     };
-    let (name, edits, how) = match command {
-        FenceDeviceCommand::List => return list(socket, console),
-        FenceDeviceCommand::Fallback(choice) => return fallback::run(socket, choice, console),
-        FenceDeviceCommand::Add { name, agent, settings, hosts, how } => {
+    match command {
+        FenceDeviceCommand::List => list(socket, console),
+        FenceDeviceCommand::Fallback(choice) => fallback::run(socket, choice, console),
+        FenceDeviceCommand::Add { name, agent, settings, hosts, test, how } => {
             let with_secrets = |settings| secret_files::in_settings(socket, &name, Some(&agent), settings);
             let arguments = with_secrets(ask_for_missing(settings)?)?;
             let add_to = |host: &String| -> Result<Edit, Failure> {
@@ -108,15 +115,23 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
             };
             let methods = hosts.iter().map(add_to).collect::<Result<Vec<_>, _>>()?;
             let device = Edit::AddFenceDevice(FenceDevice { name: name.clone(), agent, arguments });
-            (name, [vec![device], methods].concat(), how)
+            let edits = [vec![device], methods].concat();
+            if how.is_done(socket, &format!("fence device {name}"), &edits, console)? {
+                return Ok(0);
+            }
+            test.run(socket, &name, &edits, how.approval, console)?;
+            make(socket, &edits, how.approval, console)
         }
-        FenceDeviceCommand::Set { name, settings, approval } => {
+        FenceDeviceCommand::Set { name, settings, test, approval } => {
             let settings = secret_files::in_settings(socket, &name, None, ask_for_missing(settings)?)?;
-            return make(socket, &set(&Subject::FenceDevice(name), settings), approval, console);
+            let edits = set(&Subject::FenceDevice(name.clone()), settings);
+            test.run(socket, &name, &edits, approval, console)?;
+            make(socket, &edits, approval, console)
         }
-        FenceDeviceCommand::Remove { name, how } => (name.clone(), vec![Edit::RemoveFenceDevice(name)], how),
-    };
-    how.make(socket, &format!("fence device {name}"), &edits, console)
+        FenceDeviceCommand::Remove { name, how } => {
+            how.make(socket, &format!("fence device {name}"), &[Edit::RemoveFenceDevice(name)], console)
+        }
+    }
 }
 
 /// A fence device. Its settings may contain passwords, so they are left out.
