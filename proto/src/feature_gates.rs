@@ -328,6 +328,9 @@ rules! {
         EditsTakeEffect,
         /// A VM that was saved or shut down through libvirt stayed disabled when it was started through libvirt again.
         StartsInLibvirtEnable,
+        /// A host stayed off if its BMC switched late, a member that switched itself off was noticed only in a first
+        /// attempt, and a member was drained for a fencing that needs a kernel crash.
+        BmcsMayFalter,
     }
 }
 

@@ -110,7 +110,7 @@ impl State {
             EntryPayload::DevicesChecked { problems, version } => {
                 self.fencing.verify_outlets(&self.context, entry.from, problems, *version);
                 fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems);
-                fencing::false_off::note(&mut self.fencing, &self.context, &self.membership, problems);
+                fencing::methods::false_off::note(&mut self.fencing, &self.context, &self.membership, problems);
             }
             EntryPayload::Checked { round, found } => self.apply_check(entry.from, *round, found.as_ref()),
             EntryPayload::FenceOutcome { victim, attempt, outcome } => {

@@ -6,7 +6,7 @@ use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::context::Context;
-use crate::state::fencing::false_off::{missed_within, port, presences};
+use crate::state::fencing::methods::false_off::{missed_within, port, presences};
 use crate::state::fencing::{Attempt, Fencing, Victim, blocklist, switch_on_devices, watchdog};
 use crate::state::membership::Membership;
 use crate::state::membership::record::NodeState;
@@ -40,10 +40,7 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
                 return None;
             }
         }
-        let mut checks = fencing.checks(context, membership, node, &methods);
-        checks
-            .refused
-            .extend(methods.iter().enumerate().filter_map(|(at, it)| Some((at, state.blocklist_gap(node, it)?))));
+        let mut checks = state.fence_checks(node, &methods);
         let may_be_off = is_first_try(membership, victim, attempt)
             && membership.node_state(node) == Some(&NodeState::Lost { host_alive: false });
         if !context.has(FeatureGate::SlowDevicesAreVerified) {

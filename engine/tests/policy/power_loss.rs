@@ -7,8 +7,8 @@ use belay_proto::entry::{DeviceProblem, EntryPayload};
 /// Three hosts with a BMC each, followed by these methods. node3 has been fenced once.
 fn cluster(settings: &str, methods: &str) -> Cluster {
     let mut cluster = Cluster::new().started_on(THREE);
-    let devices =
-        "fence_ipmilan\"/><fencedevice name='pdu' agent='fence_apc'/><fencedevice name='dump' agent='fence_kdump'/>";
+    let devices = "fence_ipmilan\"/><fencedevice name='pdu' agent='fence_apc'/><fencedevice name='dump' agent='fence_kdump'/>\
+         <fencedevice name='sbd' agent='fence_sbd'/>";
     let text =
         cluster.state.config_text().replace("version=\"1\">", &format!("version=\"2\"><fence_daemon {settings}/>"));
     let text = text.replace("fence_d\"/>", devices).replace("</fence>", &format!("{methods}</fence>"));
@@ -30,6 +30,8 @@ fn a_host_with_only_a_bmc_is_unprotected_until_that_is_corrected_or_accepted() {
         ("", "<method name='2'><device name='pdu'/><device name='d'/></method>", false),
         ("", "<method name='2'><device name='pdu'/></method>", true),
         ("bmc_only='accept'", "", true),
+        ("unproven_fencing='refuse'", "<method name='2'><device name='sbd'/></method>", false),
+        ("unproven_fencing='accept'", "<method name='2'><device name='sbd'/></method>", true),
     ] {
         let cluster = cluster(settings, methods);
         let reasons = reasons(&cluster);

@@ -4,9 +4,8 @@
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::State;
-use crate::state::fencing::unproven;
+use crate::state::fencing::methods::Purpose;
 use crate::state::membership::record::{NodeRecord, NodeState};
-use belay_config::model::Method;
 use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
 
 /// Why fencing a member would not recover any service, or is not allowed at the moment.
@@ -41,14 +40,9 @@ pub(super) fn survivors(state: &State, id: NodeId) -> Result<Vec<NodeId>, NoGain
     let Overview { context, membership, .. } = state.overview();
     let record =
         membership.get(id).filter(|record| record.node_state == NodeState::Online).ok_or(NoGain::ShuttingDown)?;
-    let proves = |method: &&Method| {
-        !context.has(FeatureGate::BlocklistsFence)
-            || state.blocklist_gap(id, method).or_else(|| unproven::refusal(context, membership, id, method)).is_none()
-    };
-    let methods =
-        &Vec::from_iter(context.host(id).ok_or(NoGain::NoFenceMethod)?.methods.iter().filter(proves).cloned());
-    let has_method = methods.iter().any(|method| !state.fencing().is_wrong(id, method))
-        && state.fencing().unusable(state.overview(), id, methods).is_none();
+    context.host(id).ok_or(NoGain::NoFenceMethod)?;
+    let methods = state.usable_methods(id, Purpose::FenceMember);
+    let has_method = !methods.is_empty() && state.overview().fails_for_all(id, &methods).is_none();
     if context.disarmed.is_some() {
         Err(NoGain::Disarmed)
     } else if record.health.report.needed_by_storage.is_some() {

@@ -73,7 +73,7 @@ impl State {
 
     /// Why this method, which relies on the blocklist, would currently prove nothing about this host. Returns `None` if
     /// it would be a proof, or does not rely on the blocklist.
-    pub(crate) fn blocklist_gap(&self, node: NodeId, method: &Method) -> Option<String> {
+    pub(super) fn blocklist_gap(&self, node: NodeId, method: &Method) -> Option<String> {
         let (config, host, record) = (self.context.cluster()?, self.context.host(node)?, self.node(node)?);
         if !config.relies_on_blocklist(host, method) {
             return None;

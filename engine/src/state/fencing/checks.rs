@@ -1,11 +1,10 @@
 //! Checks that decide whether "off" from a fence method can be trusted. It cannot if the method's configuration is
 //! flawed, or if the host still responds afterwards.
 
-use super::{Context, Fencing, Membership, Victim};
+use super::methods::Purpose;
 use crate::state::State;
-use crate::state::membership::storage::Storage;
 use belay_config::Validated;
-use belay_config::model::{Cluster, Method, Node};
+use belay_config::model::{Cluster, Method};
 use belay_proto::{FeatureGate, NodeId, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,36 +41,26 @@ pub struct FenceChecks {
     pub silent_within: Span,
 }
 
-impl Fencing {
+impl State {
     /// The restrictions and checks that a member must apply when it fences a victim with these methods.
-    pub(crate) fn checks(
-        &self,
-        context: &Context,
-        membership: &Membership,
-        id: NodeId,
-        methods: &[Method],
-    ) -> FenceChecks {
+    pub(crate) fn fence_checks(&self, id: NodeId, methods: &[Method]) -> FenceChecks {
+        let Self { context, membership, fencing, .. } = self;
         let Some(config) = context.cluster() else { return FenceChecks::default() };
-        let Some((node, victim)) = config.nodes.get(&id).zip(self.victim(id)) else { return FenceChecks::default() };
-        let storage = membership.get(id).map(|record| &record.storage);
-        let refused = |(at, method): (usize, &Method)| {
-            let why =
-                refusal(config, node, victim, storage, method).or_else(|| self.ban_reason(context, id, &method.name));
-            Some((at, why.or_else(|| super::unproven::refusal(context, membership, id, method))?))
-        };
+        let Some((node, victim)) = config.nodes.get(&id).zip(fencing.victim(id)) else { return FenceChecks::default() };
+        let refused = |(at, method)| Some((at, self.objection(id, method, Purpose::SwitchOff)?.1));
         let is_readable = |(_, method): &(usize, &Method)| {
-            self.may_read(context, membership, id, &method.name) == Some(true)
-                && refusal(config, node, victim, storage, method).is_none()
+            fencing.may_read(context, membership, id, &method.name) == Some(true)
+                && self.objection(id, method, Purpose::Read).is_none()
         };
         let in_ring = membership.view().is_some_and(|view| view.hosts.contains(&id));
         FenceChecks {
-            is_test: in_ring && self.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
+            is_test: in_ring && fencing.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
             was_on: victim.was_on,
-            only_reads: self.quorum_grace_until(context, membership, id).is_some(),
+            only_reads: fencing.quorum_grace_until(context, membership, id).is_some(),
             unverified: methods
                 .iter()
                 .enumerate()
-                .filter(|(_, it)| self.is_unverified(id, it))
+                .filter(|(_, it)| fencing.is_unverified(id, it))
                 .map(|(at, _)| at)
                 .collect(),
             readable: methods.iter().enumerate().filter(is_readable).map(|(at, _)| at).collect(),
@@ -80,7 +69,7 @@ impl Fencing {
             addresses: config.addresses_to_ping(node),
             // When fencing on request, the state itself waits for the host to leave the ring (`on_request.rs`), so the
             // driver need not.
-            in_ring: in_ring && !self.is_asked_for(id),
+            in_ring: in_ring && !fencing.is_asked_for(id),
             silent_within: silent_within(config),
         }
     }
@@ -89,36 +78,6 @@ impl Fencing {
 /// A host that still responds this long after "off" has not been powered off.
 pub(crate) fn silent_within(config: &Cluster) -> Span {
     Span(SILENT_WITHIN.0 + 3 * u64::from(config.totem.token_ms))
-}
-
-/// Why this method must not be used on the victim, if there is a reason.
-fn refusal(
-    config: &Cluster,
-    node: &Node,
-    victim: &Victim,
-    storage: Option<&Storage>,
-    method: &Method,
-) -> Option<String> {
-    let mut flaws =
-        config.fence_flaws().into_iter().filter(|flaw| flaw.node.id == node.id && !config.hides_fence_devices());
-    if let Some(flaw) = flaws.find(|flaw| flaw.method.and_then(|at| node.methods.get(at)) == Some(method)) {
-        return Some(flaw.to_string());
-    }
-    if storage.is_some_and(Storage::has_old_key)
-        && method.devices.iter().any(|used| config.reservation_key(node, used).is_some())
-    {
-        return Some(format!("{} has not registered its new key, and may write with the old one", node.name));
-    }
-    if storage.is_some_and(Storage::may_open) && !config.cuts_power(node, method) {
-        return Some(format!("{} was unfencing itself when it was lost, and may open its storage again", node.name));
-    }
-    victim.methods_survived.contains(&method.name).then(|| {
-        format!(
-            "{} still answered after it, so it may have switched another machine off: correct its devices in cluster.conf, \
-             or add them to <unfence> if they cut off only storage",
-            node.name
-        )
-    })
 }
 
 impl State {

@@ -126,7 +126,7 @@ impl State {
         };
         let is_unclear = self.fencing.may_read(&self.context, &self.membership, node, method) == Some(false);
         if is_unclear {
-            let why = self.fencing.ban_reason(&self.context, node, method).unwrap_or_default();
+            let why = self.fencing.wrong_devices.describe(&self.context, node, method).unwrap_or_default();
             self.fencing.failed(&mut self.context, from, node, number, &format!("method {method}: {why}"), &[]);
         }
         is_unclear

@@ -20,20 +20,17 @@
 //! `first_attempt` is 3, so a delayed "off" from attempt 2 proves nothing. A success from attempt 3 is valid even after
 //! attempt 4 has replaced it, because the host has not been a member since.
 //!
-//! Much of this directory deals with devices that report "off" although the host is running, for example because of
-//! swapped cables or a mistyped address. `wrong_devices.rs` is the place to start.
+//! A device can report "off" although the host is running, for example because of swapped cables or a mistyped address.
+//! `methods/` decides which fence methods can be trusted.
 
 mod acknowledgement;
 pub(crate) mod awaited;
 pub(crate) mod blocklist;
 pub(crate) mod checks;
-pub(crate) mod false_off;
-mod false_proofs;
 pub(crate) mod faults;
 pub mod hand_over;
-mod lost_fencer;
 mod lost_hosts;
-mod new_outlets;
+pub(crate) mod methods;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
@@ -43,11 +40,9 @@ pub(super) mod silence;
 mod switch_on;
 pub(crate) mod switch_on_request;
 mod unfencing;
-pub(crate) mod unproven;
 mod veto;
 pub mod victim;
 pub mod watchdog;
-mod wrong_devices;
 
 use super::context::Context;
 use super::journal::node_event;
@@ -63,6 +58,7 @@ use belay_proto::entry::FenceOutcome;
 use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::{FeatureGate, NodeId, RequestId, Span, Timestamp};
+use methods::wrong_devices::{self, MiswiringEvidence, WrongDevices};
 use on_request::FenceRequest;
 use proof::FencedProof;
 use serde::{Deserialize, Serialize};
@@ -71,7 +67,6 @@ pub use switch_on::SWITCH_ON_ATTEMPTS;
 pub(crate) use switch_on::devices as switch_on_devices;
 use victim::SwitchOn;
 pub use victim::{Attempt, Victim};
-use wrong_devices::{MiswiringEvidence, WrongDevices};
 
 /// The delay before a failed attempt is retried (`override_time` in the Red Hat Cluster Suite).
 const RETRY_AFTER: Span = Span::seconds(3);
@@ -96,7 +91,7 @@ pub(crate) struct Fencing {
     awaited: BTreeMap<RequestId, Awaited>,
     #[serde(default, skip_serializing_if = "WrongDevices::is_empty")]
     wrong_devices: WrongDevices,
-    /// The methods, by host and name, that have not reported "on" since their outlets changed (`new_outlets.rs`).
+    /// The methods, by host and name, that have not reported "on" since their outlets changed (`methods/new_outlets.rs`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unverified: BTreeSet<(NodeId, String)>,
     /// The confirmations of administrators that wait for the host's heartbeat to stop (`veto.rs`).

@@ -1,12 +1,13 @@
 //! Determines whether a host could be fenced if it failed now, from the members' periodic checks of the fence devices
 //! and from when the host was last fenced successfully.
 
-use super::{Context, Fencing, Membership};
+use super::methods::{Objection, Purpose, needs_crash, unproven};
+use super::{Context, Membership};
 use crate::overview::Overview;
 use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 
-use belay_config::model::{BmcOnly, Cluster, Device, FenceEffect, Method, Node, WatchdogUse};
+use belay_config::model::{BmcOnly, Cluster, Device, Method, Node, WatchdogUse};
 
 use belay_proto::entry::{DeviceProblem, FenceOutcome};
 use belay_proto::{FeatureGate, NodeId};
@@ -56,30 +57,25 @@ impl State {
                     .to_owned(),
             );
         }
-        if let Some(risk) = super::unproven::risk(overview.context, overview.membership, node) {
+        if let Some(risk) = unproven::risk(overview.context, overview.membership, node) {
             return Some(risk);
         }
-        if methods.iter().all(|method| needs_crash(overview.context, config, method)) {
-            return Some(
-                "fence_kdump works only after a kernel crash; add a fence method that powers the host off".to_owned(),
-            );
+        let usable = self.usable_methods(node, Purpose::Protect);
+        if usable.is_empty() {
+            // `fence_kdump` usually comes before a real method, whose fault is then the one to correct.
+            let objections = methods.iter().filter_map(|method| self.objection(node, method, Purpose::Protect));
+            return Some(match objections.min_by_key(|(objection, _)| *objection == Objection::NeedsCrash)? {
+                (Objection::Miswired, _) => {
+                    format!(
+                        "its fence devices may control another machine; correct them, then run: belay fence test {name}"
+                    )
+                }
+                (_, why) => why,
+            });
         }
-        if methods
-            .iter()
-            .all(|method| needs_crash(overview.context, config, method) || self.fencing.is_wrong(node, method))
-        {
-            return Some(format!(
-                "its fence devices may control another machine; correct them, then run: belay fence test {name}"
-            ));
-        }
-        if let Some(problem) = self.fencing.unusable(overview, node, methods) {
+        if let Some(problem) = overview.fails_for_all(node, &usable) {
             let (device, reason) = (&problem.device, super::faults::describe_problem(overview.context, problem));
             return Some(format!("no other host can fence it: device {device}: {reason}"));
-        }
-        if let Some(mut gaps) =
-            methods.iter().map(|method| self.blocklist_gap(node, method)).collect::<Option<Vec<_>>>()
-        {
-            return gaps.pop();
         }
         match self.power_loss_risk(node) {
             Some(risk) => untested(&format!(", and {BMC_ALONE}; first run")).or(Some(risk)),
@@ -117,17 +113,18 @@ impl State {
         if has_watchdog || !host.methods.iter().any(|method| config.needs_bmc(method)) {
             return None;
         }
-        let is_independent = |method: &&Method| {
-            !config.needs_bmc(method)
-                && !needs_crash(&self.context, config, method)
-                && !self.fencing.is_wrong(node, method)
-        };
-        let gaps = host.methods.iter().filter(is_independent).map(|method| {
-            let problem = self.fencing.unusable(self.overview(), node, std::slice::from_ref(method));
+        let mut gaps = Vec::new();
+        for method in host.methods.iter().filter(|method| !config.needs_bmc(method)) {
+            let problem = self.overview().fails_for_all(node, &[method]);
             let broken = problem.map(|it| format!("no member can use the fence device {}", it.device));
-            broken.or_else(|| self.blocklist_gap(node, method))
-        });
-        if let Some(gap) = gaps.collect::<Option<Vec<_>>>()?.first() {
+            match self.objection(node, method, Purpose::Protect) {
+                None if broken.is_none() => return None,
+                None => gaps.extend(broken),
+                Some((Objection::BlocklistGap, gap)) => gaps.push(broken.unwrap_or(gap)),
+                Some(_) => {}
+            }
+        }
+        if let Some(gap) = gaps.first() {
             return Some(format!("{BMC_ALONE}, and {gap}"));
         }
         Some(if config.uses_watchdog(node) {
@@ -143,36 +140,28 @@ impl State {
     }
 }
 
-impl Fencing {
-    /// If no other member could use any of these methods, returns one of the problems that prevent it. Returns `None`
-    /// while a member has not reported yet.
-    pub(crate) fn unusable<'a>(
-        &self,
-        overview: Overview<'a>,
-        node: NodeId,
-        methods: &[Method],
-    ) -> Option<&'a DeviceProblem> {
-        let config = overview.context.cluster()?;
+impl<'a> Overview<'a> {
+    /// If the members' checks show that none of them could use any of these methods, returns one of the problems. Returns
+    /// `None` while a member has not reported yet.
+    pub(crate) fn fails_for_all(self, node: NodeId, methods: &[&Method]) -> Option<&'a DeviceProblem> {
+        let config = self.context.cluster()?;
         let mut first = None;
-        for (_, member) in overview.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
+        for (_, member) in self.membership.iter().filter(|(id, record)| *id != node && record.in_view()) {
             let report = member.devices.as_ref()?;
-            for method in methods
-                .iter()
-                .filter(|method| !needs_crash(overview.context, config, method) && !self.is_wrong(node, method))
-            {
+            for method in methods.iter().filter(|method| !needs_crash(self.context, config, method)) {
                 let problem_of = |device: &str| {
                     report
                         .problems
                         .iter()
-                        .find(|it| it.node == node && it.device == device && is_real_problem(overview, it))
+                        .find(|it| it.node == node && it.device == device && is_real_problem(self, it))
                 };
                 let problems = || method.devices.iter().map(|used| problem_of(&used.fence_device));
                 // An outlet that is off is harmless if another outlet of the method is fine: the host is running on
                 // that power supply, and the method would switch it off.
                 let is_supply =
-                    |used: &&Device| overview.context.host(node).is_some_and(|host| config.is_power_switch(host, used));
+                    |used: &&Device| self.context.host(node).is_some_and(|host| config.is_power_switch(host, used));
                 let mut supplies = method.devices.iter().filter(is_supply);
-                let has_supply = overview.context.has(FeatureGate::SuppliesMayBeOff)
+                let has_supply = self.context.has(FeatureGate::SuppliesMayBeOff)
                     && supplies.any(|used| problem_of(&used.fence_device).is_none());
                 let is_serious =
                     |it: &&DeviceProblem| !(has_supply && it.says_off) && problems().any(|own| own == Some(*it));
@@ -181,12 +170,6 @@ impl Fencing {
         }
         first
     }
-}
-
-/// Whether a method works only for a host whose kernel has crashed.
-fn needs_crash(context: &Context, config: &Cluster, method: &Method) -> bool {
-    let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
-    context.has(FeatureGate::DumpsAreNoProtection) && devices.any(|device| device.effect() == FenceEffect::Dumps)
 }
 
 /// Marks a host as untested if a new configuration changes the outlets through which it was last fenced.

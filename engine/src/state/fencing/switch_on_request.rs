@@ -1,5 +1,6 @@
 //! `belay switch-on`: powers on a host at an administrator's request. The members take turns as they do after fencing.
 
+use super::methods::Purpose;
 use super::victim::{SwitchOn, SwitchOnStage};
 use crate::state::State;
 use crate::state::journal::node_event;
@@ -77,16 +78,11 @@ pub(crate) fn power_methods(state: &State, node: NodeId) -> Vec<(String, Vec<u32
         known.is_some_and(|known| known.effect == FenceEffect::Power && known.off_status != OffStatus::BeforeReset)
             && !host.opens_with(&used.fence_device)
     };
-    // A method that is flawed or recorded as wrong could power on another machine while someone is working on it.
-    let flaws = if config.hides_fence_devices() { Vec::new() } else { config.fence_flaws() };
-    let is_trusted = |(at, method): &(usize, &Method)| {
-        !flaws.iter().any(|flaw| flaw.node.id == node && flaw.method == Some(*at))
-            && !state.fencing.is_wrong(node, method)
-            && host.methods.iter().filter(|other| other.name == method.name).count() == 1
-    };
-    let with_uses = |(_, method): (usize, &Method)| {
+    // The task names its method, so the name must be unique.
+    let is_unique = |method: &&Method| host.methods.iter().filter(|other| other.name == method.name).count() == 1;
+    let with_uses = |method: &Method| {
         let uses: Vec<u32> = (0..).zip(&method.devices).filter(|(_, used)| switches(used)).map(|(at, _)| at).collect();
         (!uses.is_empty()).then(|| (method.name.clone(), uses))
     };
-    host.methods.iter().enumerate().filter(is_trusted).filter_map(with_uses).collect()
+    state.usable_methods(node, Purpose::SwitchOn).into_iter().filter(is_unique).filter_map(with_uses).collect()
 }

@@ -234,7 +234,11 @@ impl Setup {
             let _ = writeln!(
                 text,
                 "    <fencedevice name=\"{device}\" agent=\"{}\"{}/>",
-                if device.starts_with("sbd") { "fence_sbd" } else { &environment.agent },
+                match device {
+                    _ if device.starts_with("sbd") => "fence_sbd",
+                    _ if device.starts_with("kdump") => "fence_kdump",
+                    _ => &environment.agent,
+                },
                 environment.device.replace("{name}", device)
             );
         }

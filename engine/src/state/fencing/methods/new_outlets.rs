@@ -10,7 +10,9 @@
 //! get exactly that failover.
 
 use super::false_off::{is_about, port};
-use super::{Context, Fencing, Membership};
+use crate::state::context::Context;
+use crate::state::fencing::Fencing;
+use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Method};
 use belay_proto::entry::DeviceProblem;
 use belay_proto::{FeatureGate, NodeId};
@@ -18,7 +20,7 @@ use std::collections::BTreeSet;
 
 impl Fencing {
     /// Recomputes the set of unverified methods, just before a new configuration takes effect.
-    pub(super) fn note_new_outlets(
+    pub(in crate::state::fencing) fn note_new_outlets(
         &mut self,
         context: &Context,
         membership: &Membership,
@@ -67,7 +69,7 @@ impl Fencing {
     ///
     /// The report names no port. If the host's methods use different ports of the device, "on" may have come from a
     /// correct fallback method while the new one points at a machine that is off, so the report verifies none of them.
-    pub(super) fn verify_device(&mut self, context: &Context, node: NodeId, device: &str) {
+    pub(in crate::state::fencing) fn verify_device(&mut self, context: &Context, node: NodeId, device: &str) {
         let methods = context.host(node).into_iter().flat_map(|host| &host.methods);
         let users: Vec<_> = methods.filter(|method| !ports(method, device).is_empty()).collect();
         if users.iter().all(|method| users.iter().all(|other| ports(method, device) == ports(other, device))) {
@@ -79,13 +81,13 @@ impl Fencing {
 
     /// A method has switched its host off. The driver does that only after it has read "on", or as a test
     /// (`FenceChecks::is_test`).
-    pub(super) fn verify_method(&mut self, context: &Context, node: NodeId, method: &str) {
+    pub(in crate::state::fencing) fn verify_method(&mut self, context: &Context, node: NodeId, method: &str) {
         if context.has(FeatureGate::SlowDevicesAreVerified) {
             self.unverified.remove(&(node, method.to_owned()));
         }
     }
 
-    pub(super) fn is_unverified(&self, node: NodeId, method: &Method) -> bool {
+    pub(in crate::state::fencing) fn is_unverified(&self, node: NodeId, method: &Method) -> bool {
         self.unverified.contains(&(node, method.name.clone()))
     }
 }

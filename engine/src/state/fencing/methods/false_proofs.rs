@@ -3,7 +3,7 @@
 //! The same device or watchdog would cause another split brain at the next network partition. Belay therefore stops
 //! relying on it, and does not count that fencing as a passed fence test.
 
-use super::MiswiringEvidence;
+use super::wrong_devices::MiswiringEvidence;
 use crate::state::State;
 use crate::state::journal::node_event;
 use belay_proto::entry::{FenceOutcome, Member};

@@ -5,12 +5,13 @@
 //! else. By default such a method is therefore still accepted, and the host is reported as unprotected. If the host has
 //! an armed watchdog, which is a better proof, the method is skipped instead.
 
-use super::{Context, Membership};
+use crate::state::context::Context;
+use crate::state::membership::Membership;
 use belay_config::model::{Method, UnprovenFencing};
 use belay_proto::NodeId;
 
 /// Why Belay skips this method, if it is unproven and the `unproven_fencing` setting rules it out.
-pub(crate) fn refusal(context: &Context, membership: &Membership, node: NodeId, method: &Method) -> Option<String> {
+pub(super) fn refusal(context: &Context, membership: &Membership, node: NodeId, method: &Method) -> Option<String> {
     let config = context.cluster()?;
     let device = config.unproven_device(method)?;
     let is_refused = match config.fence_daemon.unproven_fencing {

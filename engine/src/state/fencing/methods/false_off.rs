@@ -7,8 +7,11 @@
 //! (the period of membership and the configuration version) during which the device was queried, and is ignored unless
 //! that is still the current one.
 
-use super::checks::silent_within;
-use super::{Context, Fencing, Membership, MiswiringEvidence};
+use super::wrong_devices::MiswiringEvidence;
+use crate::state::context::Context;
+use crate::state::fencing::Fencing;
+use crate::state::fencing::checks::silent_within;
+use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Device, Method, Node};
 use belay_proto::entry::{DeviceProblem, Presence};
 use belay_proto::{FeatureGate, NodeId, Span};
@@ -55,7 +58,7 @@ pub(in crate::state) fn note(
 
 /// Whether a reported problem is about this use of a device. Reports number the distinct ports that a host has on a
 /// device in the order of the configuration.
-pub(super) fn is_about(problem: &DeviceProblem, node: &Node, used: &Device) -> bool {
+pub(in crate::state::fencing) fn is_about(problem: &DeviceProblem, node: &Node, used: &Device) -> bool {
     let uses = node.methods.iter().flat_map(|method| &method.devices).filter(|it| it.fence_device == used.fence_device);
     let earlier: BTreeSet<_> = uses.map(port).take_while(|other| *other != port(used)).collect();
     problem.node == node.id && problem.device == used.fence_device && problem.port == earlier.len().try_into().ok()

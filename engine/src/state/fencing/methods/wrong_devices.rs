@@ -7,9 +7,9 @@
 //! * Its host returns with a new boot id soon afterwards, so the device had rebooted it.
 //! * It reports "off" while every other host that it might be wired to is still in the ring.
 
-use super::Membership;
-use super::{Context, Fencing, Victim};
-
+use crate::state::context::Context;
+use crate::state::fencing::{Fencing, Victim};
+use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Method};
 
 use belay_proto::{BootId, FeatureGate, NodeId, Span, Timestamp};
@@ -22,13 +22,13 @@ const REBOOTED_WITHIN: Span = Span::seconds(120);
 
 /// The methods that Belay does not use, by host and name.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct WrongDevices {
+pub(in crate::state::fencing) struct WrongDevices {
     methods: BTreeMap<NodeId, BTreeMap<String, MiswiringEvidence>>,
 }
 
 /// The evidence that a method is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum MiswiringEvidence {
+pub(in crate::state::fencing) enum MiswiringEvidence {
     /// Its host answered after "off".
     Answered,
     /// Its devices said "off" while its host was a member.
@@ -44,11 +44,17 @@ pub(super) enum MiswiringEvidence {
 }
 
 impl WrongDevices {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::state::fencing) fn is_empty(&self) -> bool {
         self.methods.is_empty()
     }
 
-    pub(super) fn add(&mut self, context: &Context, node: NodeId, method: &str, evidence: MiswiringEvidence) {
+    pub(in crate::state::fencing) fn add(
+        &mut self,
+        context: &Context,
+        node: NodeId,
+        method: &str,
+        evidence: MiswiringEvidence,
+    ) {
         if !context.has(FeatureGate::WrongDevicesAreRemembered) {
             return;
         }
@@ -65,13 +71,13 @@ impl WrongDevices {
     }
 
     /// The wrong methods of a host.
-    pub(super) fn of(&self, node: NodeId) -> BTreeSet<String> {
+    pub(in crate::state::fencing) fn of(&self, node: NodeId) -> BTreeSet<String> {
         self.methods.get(&node).into_iter().flat_map(BTreeMap::keys).cloned().collect()
     }
 
     /// A victim has returned with a new boot id. If that is soon after its loss, the host responded after "off" because
     /// the agent had rebooted it, so those methods are cleared.
-    pub(super) fn note_new_boot(&mut self, context: &Context, node: NodeId, victim: &Victim) {
+    pub(in crate::state::fencing) fn note_new_boot(&mut self, context: &Context, node: NodeId, victim: &Victim) {
         if context.time < victim.since + REBOOTED_WITHIN {
             self.retain(|id, method, _| id != node || !victim.methods_survived.contains(method));
         }
@@ -79,7 +85,7 @@ impl WrongDevices {
 
     /// A host has returned with a new boot id. If it seemed to stay in the ring after a recent fencing on request, it
     /// was in fact rebooting, so those methods are cleared.
-    pub(super) fn note_boot_after_request(&mut self, context: &Context, node: NodeId) {
+    pub(in crate::state::fencing) fn note_boot_after_request(&mut self, context: &Context, node: NodeId) {
         let is_recent = |at: &Timestamp| context.time < *at + REBOOTED_WITHIN;
         self.retain(|id, _, evidence| {
             id != node || !matches!(evidence, MiswiringEvidence::StayedInRing { at } if is_recent(at))
@@ -109,7 +115,7 @@ impl WrongDevices {
     }
 
     /// Why Belay does not use this method, and what to do.
-    pub(super) fn describe(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
+    pub(in crate::state::fencing) fn describe(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
         let name = context.node_name(node);
         let why = match self.methods.get(&node)?.get(method)? {
             MiswiringEvidence::Answered | MiswiringEvidence::StayedInRing { .. } => {
@@ -132,16 +138,11 @@ impl WrongDevices {
 }
 
 impl Fencing {
-    /// Why Belay does not use this method now. A request that retests the method lifts the ban.
-    pub(super) fn ban_reason(&self, context: &Context, node: NodeId, method: &str) -> Option<String> {
-        if self.is_retested(node, method) { None } else { self.wrong_devices.describe(context, node, method) }
-    }
-
     /// Whether "off" from a possibly swapped method must refer to its own host, because all other hosts that it may be
     /// wired to are in the ring.
     ///
     /// `None` if the method is not under that suspicion, or is being retested.
-    pub(super) fn may_read(
+    pub(in crate::state::fencing) fn may_read(
         &self,
         context: &Context,
         membership: &Membership,
@@ -161,16 +162,17 @@ impl Fencing {
             wrong.methods.iter().flat_map(|(node, methods)| methods.keys().map(|method| (*node, method.as_str())));
         all.filter_map(|(node, method)| Some((node, method, wrong.describe(context, node, method)?)))
     }
-
-    /// Whether Belay would not use this method if its host were lost.
-    pub(crate) fn is_wrong(&self, node: NodeId, method: &Method) -> bool {
-        self.wrong_devices.methods.get(&node).is_some_and(|methods| methods.contains_key(&method.name))
-    }
 }
 
 /// `hit` was lost while `meant` was being fenced. The agent has not reported which method it used, so all power methods
 /// of both hosts are recorded as wrong.
-pub(super) fn note_hit(fencing: &mut Fencing, context: &Context, membership: &Membership, meant: NodeId, hit: NodeId) {
+pub(in crate::state::fencing) fn note_hit(
+    fencing: &mut Fencing,
+    context: &Context,
+    membership: &Membership,
+    meant: NodeId,
+    hit: NodeId,
+) {
     let Some(config) = context.cluster() else { return };
     let Some(boot) = membership.get(hit).and_then(|record| record.boot.clone()) else { return };
     let evidence = MiswiringEvidence::LostInstead { meant, hit, boot };
@@ -183,7 +185,7 @@ pub(super) fn note_hit(fencing: &mut Fencing, context: &Context, membership: &Me
 
 /// Updates the evidence when a host returns without a reboot. No device can have powered it off, so a suspicion based
 /// on its loss is withdrawn, and `StayedInRing` becomes conclusive.
-pub(super) fn note_not_hit(fencing: &mut Fencing, membership: &Membership, node: NodeId) {
+pub(in crate::state::fencing) fn note_not_hit(fencing: &mut Fencing, membership: &Membership, node: NodeId) {
     let now = membership.get(node).and_then(|record| record.boot.as_ref());
     fencing.wrong_devices.retain(|_, _, evidence| {
         !matches!(evidence, MiswiringEvidence::LostInstead { hit, boot, .. } if *hit == node && Some(boot) == now) });
@@ -196,14 +198,14 @@ pub(super) fn note_not_hit(fencing: &mut Fencing, membership: &Membership, node:
 
 /// Clears a method that reported "off" while the other hosts that it might be wired to were in the ring. Their own
 /// methods remain wrong, because one of those could still switch this host as well.
-pub(super) fn note_found_off(fencing: &mut Fencing, context: &Context, node: NodeId, method: &str) {
+pub(in crate::state::fencing) fn note_found_off(fencing: &mut Fencing, context: &Context, node: NodeId, method: &str) {
     if context.has(FeatureGate::EvidenceClearsDevices) && !fencing.wrong_devices.other_owners(node, method).is_empty() {
         fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
     }
 }
 
 /// A method has fenced its host. That clears it if this was a retest.
-pub(super) fn note_method_works(fencing: &mut Fencing, node: NodeId, method: &str) {
+pub(in crate::state::fencing) fn note_method_works(fencing: &mut Fencing, node: NodeId, method: &str) {
     if fencing.is_retested(node, method) {
         fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
     }
@@ -211,7 +213,12 @@ pub(super) fn note_method_works(fencing: &mut Fencing, node: NodeId, method: &st
 
 /// Carries the evidence over to a new configuration. Evidence belongs to the outlets and not to the method's name, so
 /// renaming a method keeps it, and correcting the outlets clears it.
-pub(super) fn follow_outlets(fencing: &mut Fencing, context: &Context, old: &Cluster, new: &Cluster) {
+pub(in crate::state::fencing) fn follow_outlets(
+    fencing: &mut Fencing,
+    context: &Context,
+    old: &Cluster,
+    new: &Cluster,
+) {
     for (id, wrong) in std::mem::take(&mut fencing.wrong_devices.methods) {
         let Some((was, node)) = old.nodes.get(&id).zip(new.nodes.get(&id)) else { continue };
         for (former, evidence) in was.methods.iter().filter_map(|method| Some((method, wrong.get(&method.name)?))) {
