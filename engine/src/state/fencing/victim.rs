@@ -39,7 +39,7 @@ pub struct Victim {
     /// unable to reach the host and so would believe them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub answered: bool,
-    /// A member has gone down during its attempt to fence this host (see `lost_fencer`).
+    /// Some member has gone down during its attempt to fence this host. Older protocols have this for `lost_fencers`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fencer_was_lost: bool,
     /// A report that the host is off, which waits for its heartbeat on the storage to stop (see `veto`).
@@ -52,6 +52,9 @@ pub struct Victim {
     /// found off later, an attempt has probably switched it off without being able to report that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_on: bool,
+    /// The members that have gone down during their attempts to fence this host (`methods/lost_fencer.rs`).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost_fencers: BTreeSet<NodeId>,
 }
 
 /// One attempt to fence a host.
@@ -101,6 +104,7 @@ impl Victim {
             held: None,
             hand_over: None,
             was_on: false,
+            lost_fencers: BTreeSet::new(),
         }
     }
 
@@ -161,7 +165,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on, lost_fencers; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

@@ -13,7 +13,11 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
 use belay_proto::entry::Member;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{FeatureGate, NodeId, Span};
+
+/// A member that switches itself off does so soon after it has joined. A later loss is a crash during the endless attempts
+/// on a host whose device is dead.
+const HITS_WITHIN: Span = Span::seconds(600);
 
 impl State {
     /// Checks whether a joining member went down during its own attempt to fence a host. Call this before the view
@@ -29,11 +33,18 @@ impl State {
         let has_power_method = |id: &NodeId| {
             config.nodes.get(id).is_some_and(|node| node.methods.iter().any(|method| config.cuts_power(node, method)))
         };
+        let joined = self.membership.get(member.node).map(|record| record.since).unwrap_or_default();
         let mut hit_twice = Vec::new();
         for (id, victim) in self.fencing.victims.iter_mut().filter(|(id, _)| has_power_method(id)) {
-            // An attempt that has failed before probably does not reach the device at all.
-            let was_fencing = victim.failures == 0 && victim.attempt.as_ref().is_some_and(|it| it.by == member.node);
-            if was_fencing && std::mem::replace(&mut victim.fencer_was_lost, true) {
+            let attempt = victim.attempt.as_ref().filter(|it| it.by == member.node);
+            let (was_fencing, was_soon) =
+                (attempt.is_some(), attempt.is_some_and(|it| it.since < joined + HITS_WITHIN));
+            let is_second = if self.context.has(FeatureGate::BmcsMayFalter) {
+                was_fencing && !victim.lost_fencers.insert(member.node) && was_soon
+            } else {
+                was_fencing && victim.failures == 0 && std::mem::replace(&mut victim.fencer_was_lost, true)
+            };
+            if is_second {
                 hit_twice.push((*id, victim.cause));
             }
         }
