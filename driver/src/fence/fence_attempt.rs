@@ -444,7 +444,8 @@ impl FenceAttempt {
     /// this one helps has switched it off, so it must be switched on again. Otherwise somebody else has done that,
     /// and the victim stays off. The same holds while members may only read the device.
     fn device_is_off(&mut self, context: &mut AttemptContext<'_>, call: &Call) -> Option<AttemptEnd> {
-        let is_by_belay = self.work.checks.was_on && !self.work.checks.only_reads && self.refusal().is_none();
+        let checks = &self.work.checks;
+        let is_by_belay = (checks.is_late_off || checks.was_on && !checks.only_reads) && self.refusal().is_none();
         self.method.switched_off |= is_by_belay;
         self.method.device_is_done(call.is_power_cycle && is_by_belay);
         self.next_device(context)

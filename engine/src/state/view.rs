@@ -59,6 +59,7 @@ impl State {
         }
         for member in &joining {
             self.verify_proof(member);
+            self.fencing.expect_late_off(&self.context, &self.membership, member.node);
             let (event, proof) = self.membership.arrive(&mut self.context, member);
             if let Some(proof) = proof {
                 if self.fencing.end_for_new_boot(&self.context, member.node) {
@@ -292,6 +293,7 @@ impl State {
         if let Some(event) = event
             && !mutant::is(Mutant::FenceWhoAnswers)
         {
+            self.fencing.expect_late_off(&self.context, &self.membership, node);
             self.avert_fencing(node, event);
         }
     }

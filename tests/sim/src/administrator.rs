@@ -24,9 +24,10 @@ use crate::chaos::lasting::LastingFault;
 use crate::sim::{Daemon, Host, Sim, WorldEvent};
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeState;
-use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
+use belay_proto::entry::FenceOutcome;
 use belay_proto::request::ClusterRequest;
+use belay_proto::{FeatureGate, NodeId, Protocol};
 
 impl Sim {
     pub(crate) fn look_after_hosts(&mut self) {
@@ -73,10 +74,20 @@ impl Sim {
             };
             let quorate = self.hosts.values().filter_map(|h| h.daemon.as_ref()).filter(|daemon| daemon.node.quorate());
             let is_to_be_confirmed = self.facts.to_confirm == Some(host) && self.member().is_some();
-            if !is_to_be_confirmed && !quorate.into_iter().any(cares) {
+            if !is_to_be_confirmed && !quorate.into_iter().any(cares) && !self.has_forgotten_its_off(host) {
                 self.world_event(WorldEvent::PowerOn(host));
             }
         }
+    }
+
+    /// Whether Belay takes a host that its own command has switched off for one that was off already.
+    fn has_forgotten_its_off(&self, host: NodeId) -> bool {
+        let Some((_, state)) = self.member() else { return false };
+        let outcome = state.node(host).and_then(|node| node.past_fencing.switched_off_by.as_ref());
+        self.bmcs.switched_late.contains(&host)
+            && !self.begins_without(Protocol::V0_5)
+            && state.protocol() >= Protocol::V0_5
+            && matches!(outcome, Some(FenceOutcome::FoundOff { .. }))
     }
 
     /// Whether the members have a majority only if those with hung stores are counted. Nothing is committed then, so no
@@ -94,7 +105,7 @@ impl Sim {
         let is_unreadable = |id: &NodeId| {
             self.hosts.get(&self.wired_to(*id)).is_some_and(|h| h.powered)
                 || self.hosts.values().any(|h| h.id != *id && !h.powered)
-                || !state.protocol().has(belay_proto::FeatureGate::EvidenceClearsDevices)
+                || !state.protocol().has(FeatureGate::EvidenceClearsDevices)
         };
         let is_named =
             |id: &NodeId, why: &str| self.alarm(AlarmKind::HostNotFenced, *id).is_some_and(|text| text.contains(why));

@@ -17,6 +17,7 @@ use crate::shape::ClusterSpec;
 use crate::tables::Hosts;
 use crate::trace::Trace;
 use crate::upgrades::Build;
+use crate::world::bmcs::Bmcs;
 use crate::world::cpus::GuestCpus;
 use crate::world::definitions::Definitions;
 use crate::world::disk::Disk;
@@ -96,6 +97,8 @@ pub(crate) enum WorldEvent {
     FormRing(NodeId),
     PowerOn(NodeId),
     PowerOff(NodeId, &'static str),
+    /// The BMC of this host carries out an "off", unless that has happened while its agent was running.
+    LateOff(NodeId),
     StorageAnswers(NodeId),
     /// The storage server drops the locks of a dead host.
     LeaseExpires,
@@ -235,8 +238,7 @@ pub struct Sim {
     pub(crate) sides_hear_themselves: bool,
     /// Miswired fence devices: maps a host to the other host that its device really switches.
     pub(crate) wrong_cables: BTreeMap<NodeId, NodeId>,
-    /// The hosts whose BMC has no power.
-    pub(crate) dead_bmcs: BTreeSet<NodeId>,
+    pub(crate) bmcs: Bmcs,
     pub(crate) next_id: u64,
     pub(crate) position: u64,
     pub(crate) conf: String,
@@ -325,7 +327,7 @@ impl Sim {
             broken_links: BTreeSet::new(),
             sides_hear_themselves: false,
             wrong_cables: BTreeMap::new(),
-            dead_bmcs: BTreeSet::new(),
+            bmcs: Bmcs::default(),
             next_id: 0,
             position: 0,
             conf: conf.1,

@@ -1,6 +1,7 @@
 //! Models of everything around the real nodes and drivers: the daemon's shell, corosync, disks, libvirt, agents and
 //! fence devices.
 
+pub(crate) mod bmcs;
 pub(crate) mod cpus;
 pub(crate) mod daemon;
 pub(crate) mod definitions;

@@ -27,6 +27,8 @@ pub struct FenceChecks {
     /// The victim has had power since it was lost. Only then is it Belay's doing if a device turns out to be off
     /// already, and Belay powers the victim on again. This changes during an attempt.
     pub was_on: bool,
+    /// The victim was lost while an earlier attempt's "off" could still take effect, which is Belay's doing too.
+    pub is_late_off: bool,
     /// The methods that must not be used, by index, each with the reason.
     pub refused: BTreeMap<usize, String>,
     /// The refused methods whose devices may still be queried. If they report "off", that is a proof.
@@ -56,6 +58,7 @@ impl State {
         FenceChecks {
             is_test: in_ring && fencing.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
             was_on: victim.was_on,
+            is_late_off: fencing.is_lost_to_late_off(id),
             only_reads: fencing.quorum_grace_until(context, membership, id).is_some(),
             unverified: methods
                 .iter()

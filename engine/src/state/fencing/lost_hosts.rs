@@ -180,6 +180,11 @@ impl State {
 
     /// Records that an absent host is proven down, and releases its services.
     pub(in crate::state) fn mark_down(&mut self, node: NodeId, proof: &FencedProof) {
+        if proof.is_hand_over() {
+            self.fencing.expect_late_off(&self.context, &self.membership, node);
+        } else {
+            self.fencing.late_offs.remove(&node);
+        }
         self.fencing.end(node);
         self.membership.mark_down(&self.context, node, proof);
         self.release(node, proof);

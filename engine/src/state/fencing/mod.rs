@@ -29,6 +29,7 @@ pub(crate) mod blocklist;
 pub(crate) mod checks;
 pub(crate) mod faults;
 pub mod hand_over;
+mod late_off;
 mod lost_hosts;
 pub(crate) mod methods;
 mod on_request;
@@ -97,6 +98,9 @@ pub(crate) struct Fencing {
     /// The confirmations of administrators that wait for the host's heartbeat to stop (`veto.rs`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     held_acknowledgements: BTreeMap<RequestId, veto::HeldAcknowledgement>,
+    /// The hosts that have returned during an attempt, each with the time until which its "off" may still take effect.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    late_offs: BTreeMap<NodeId, Timestamp>,
 }
 
 impl Fencing {
@@ -144,6 +148,7 @@ impl Fencing {
     /// Forgets hosts that have been removed from the configuration.
     pub(super) fn drop_removed(&mut self, is_configured: impl Fn(NodeId) -> bool, membership: &Membership) {
         self.victims.retain(|id, _| is_configured(*id));
+        self.late_offs.retain(|id, _| is_configured(*id));
         self.switch_ons.retain(|id, _| membership.get(*id).is_some());
         self.attempts.retain(|id, _| membership.get(*id).is_some());
     }
@@ -520,5 +525,5 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
 }
 
 belay_proto::since! {
-    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; V0_4: unverified, held_acknowledgements; }
+    struct Fencing { FIRST: victims, switch_ons, asked, attempts, awaited; WIRING: wrong_devices; V0_4: unverified, held_acknowledgements; V0_5: late_offs; }
 }

@@ -250,6 +250,7 @@ impl State {
         if self.membership.node_state(node) != Some(&NodeState::Lost { host_alive: false }) {
             // The host is not known to have left the ring. Either its next entry makes it a member again, or it is
             // treated like any other absent host, with the usual grace period.
+            self.fencing.expect_late_off(&self.context, &self.membership, node);
             self.fencing.victims.remove(&node);
         } else if self.context.has(FeatureGate::FailedRequestsRestoreFenceDelay) {
             self.fencing.restore_delay(&self.context, &self.membership, node);

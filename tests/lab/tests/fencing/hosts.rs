@@ -39,7 +39,7 @@ pub(crate) fn the_one_that_fences(cluster: &Cluster) -> Result<()> {
 }
 
 /// The BMC has accepted the order to power off, but carries it out only after the host has resumed and rejoined with
-/// its VMs.
+/// its VMs. That is Belay's doing, so the host must not count as one that was off already.
 pub(crate) fn frozen_and_thawed(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h3")?;
     let witness = cluster.host("h1")?;
@@ -53,7 +53,8 @@ pub(crate) fn frozen_and_thawed(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
     ensure!(cluster.processes()? == guests, "a VM was restarted, although h3 was never off");
 
-    host.power_cut()?;
+    let proof = causes(witness, "after it was lost", || host.power_cut())?;
+    ensure!(proof.contains("h3 is fenced"), "{proof}");
     cluster.lab.set_habit(host, None);
     run_elsewhere(cluster, &vms, &[host], hung)?;
     bring_back(cluster, &[host])

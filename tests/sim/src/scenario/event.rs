@@ -561,6 +561,9 @@ fn outcome(words: &mut Words<'_>, operation: Operation) -> Result<Outcome, LineE
         _ if matches!(operation, Operation::Migration | Operation::Fencing | Operation::Stop) && words.take("lie") => {
             Outcome::ReportsSuccess
         }
+        Operation::Fencing if words.take("switch after") => {
+            Outcome::SwitchesLate(milliseconds(words.need("how long", LET_HELP)?)?)
+        }
         _ if words.take("work") => Outcome::Works,
         _ if words.take("fail") => Outcome::Fails,
         _ if words.take("hang") => Outcome::Hangs,

@@ -52,6 +52,8 @@ pub enum Outcome {
     NeedsPause(u64),
     /// It succeeds after this many milliseconds.
     Takes(u64),
+    /// A fence device cuts the power after this many milliseconds, even if its agent is stopped meanwhile.
+    SwitchesLate(u64),
 }
 
 /// The outcome of an operation.

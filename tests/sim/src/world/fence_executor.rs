@@ -100,6 +100,7 @@ impl Sim {
                 self.drive_fencing(host, FenceEvent::Ended { run, how });
             }
             FenceExecutorEvent::PowersOff { run, victim } if fence_executor.runs.contains(&run) => {
+                self.off_is_carried_out(victim);
                 let victim = self.wired_to(victim);
                 // The standard agents say when they had nothing to switch, and so do those of scenarios. The agents of
                 // random seeds stand for the others, which only report success.
@@ -175,7 +176,7 @@ impl Sim {
         }
         if let Purpose::Status { device } | Purpose::Fence { device, .. } | Purpose::SwitchOn { device } = &run.purpose
             && device.starts_with("bmc")
-            && self.dead_bmcs.contains(&self.wired_to(run.victim))
+            && self.bmcs.dead.contains(&self.wired_to(run.victim))
         {
             // A dead BMC does not refuse the connection, so the agent runs into its timeout.
             return self.times_out(host, &run);
@@ -259,7 +260,7 @@ impl Sim {
         let slow = if self.rng.chance(self.failure_rates.fence_slow) { self.rng.range(3000, 25_000) } else { 0 };
         let mut takes = self.rng.range(150, 2500) + slow;
         let outcome = self.outcome_of_fencing(victim, host);
-        if let Some(Outcome::Takes(ms)) = outcome {
+        if let Some(Outcome::Takes(ms) | Outcome::SwitchesLate(ms)) = outcome {
             takes = ms;
         }
         // An agent reads the status before it switches anything.
@@ -301,6 +302,10 @@ impl Sim {
         } else if is_about_storage(run) {
             FenceExecutorEvent::CutsOff { run: id, victim }
         } else {
+            // Half of the slow devices are slow to switch, and the others are slow to take the command.
+            if slow % 2 == 1 || matches!(outcome, Some(Outcome::SwitchesLate(_))) {
+                self.accept_off(victim, takes);
+            }
             FenceExecutorEvent::PowersOff { run: id, victim }
         };
         self.fence_after(host, takes, event);

@@ -26,11 +26,13 @@ impl Sim {
             WorldEvent::PowerOn(host) => self.power_on(host),
             // Drop faults that were scheduled for a time after the end of the faults.
             WorldEvent::PowerOff(..)
+            | WorldEvent::LateOff(_)
             | WorldEvent::Split(..)
             | WorldEvent::Submit(..)
             | WorldEvent::StartByHand(..)
             | WorldEvent::RemoveByHand(..)
                 if self.after_faults => {}
+            WorldEvent::LateOff(host) => self.switch_off_late(host),
             WorldEvent::LeaseExpires => self.release_expired_locks(),
             WorldEvent::StorageAnswers(host) => self.set_storage_fault(host, None),
             WorldEvent::PowerOff(host, why) => {
@@ -68,7 +70,8 @@ impl Sim {
     /// Switches a host on.
     pub fn power_on(&mut self, host: NodeId) {
         let broken = self.broken.get(&host).copied();
-        self.dead_bmcs.remove(&host);
+        self.bmcs.dead.remove(&host);
+        self.bmcs.switched_late.remove(&host);
         let boots = !broken.is_some_and(LastingFault::stays_off);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| boots && !h.powered) else { return };
         h.powered = true;
@@ -90,7 +93,7 @@ impl Sim {
     pub(crate) fn lose_power(&mut self, host: NodeId) {
         self.power_off(host, "loses power");
         if self.shape.onboard_bmcs.contains(&host.0) {
-            self.dead_bmcs.insert(host);
+            self.bmcs.dead.insert(host);
         }
     }
 

@@ -207,7 +207,7 @@ impl Sim {
             Some(Outcome::LeavesTwo) => 2,
             Some(Outcome::LeavesNone) => 3,
             None if self.rng.chance(self.failure_rates.migration_misreported) => self.rng.range(0, 3),
-            Some(Outcome::Works | Outcome::Takes(_) | Outcome::NeedsPause(_)) | None => {
+            Some(Outcome::Works | Outcome::Takes(_) | Outcome::SwitchesLate(_) | Outcome::NeedsPause(_)) | None => {
                 self.moves(host, name, to);
                 return Ok(());
             }
