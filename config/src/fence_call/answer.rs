@@ -43,6 +43,9 @@ pub fn fault(output: &str) -> DeviceFault {
         DeviceFault::Silent
     } else if output.contains("Unable to connect/login") || output.contains("Unable to obtain correct plug status") {
         DeviceFault::NoAccess
+    } else if ["No route to host", "Network is unreachable"].iter().any(|error| output.contains(error)) {
+        // Agents that use HTTP pass on the kernel's error.
+        DeviceFault::Silent
     } else {
         DeviceFault::Other
     }

@@ -3,7 +3,8 @@
 //!
 //! A round queries the `status` of one device at a time, and finds two kinds of problem:
 //!
-//! * The agent fails `TRIES` times. Its metadata is then read, and an agent without a `status` action is excused.
+//! * The agent fails `TRIES` times. Its metadata is then read, and an agent without a `status` action is excused. A
+//!   device that may have refused the login gets fewer tries (`logins.rs`).
 //! * The device reports "off". If its host is a member, the device is queried again after corosync would have noticed a
 //!   real power loss. A second "off" for a host that has stayed a member shows that the device belongs to another
 //!   machine. `off_during` gives the engine what it needs to check that.
@@ -12,6 +13,7 @@
 //! because a device may allow only one session.
 
 use super::attempt::{AttemptContext, AttemptTarget};
+use super::logins::{Logins, Permission, Port, is_refusal};
 use super::power_cycle::{STATUS, lacks_status, metadata_arguments};
 use super::timeouts::extra_timeout;
 use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId};
@@ -53,6 +55,9 @@ pub(super) struct DeviceChecks {
     result: Option<Vec<DeviceProblem>>,
     /// The hosts that the last round found switched off while they were not members.
     absent: BTreeSet<NodeId>,
+    logins: Logins,
+    /// Since this round began, a device that has refused this member may have been repaired.
+    may_be_repaired: bool,
     next_at: Moment,
 }
 
@@ -65,17 +70,22 @@ impl DeviceChecks {
                 context.stop(run);
             }
             let place = order.as_ref().map_or(0, |order| order.place);
-            *self = Self { next_at: context.now + MEMBERS_APART * (place + 1), ..Self::default() };
+            let (next_at, logins) = (context.now + MEMBERS_APART * (place + 1), std::mem::take(&mut self.logins));
+            *self = Self { next_at, logins, ..Self::default() };
+        }
+        if let Some(new) = &order {
+            self.may_be_repaired |= self.logins.review(self.order.as_deref(), new);
         }
         self.order = order;
-        self.hurry_after_return(context.now);
+        self.hurry(context.now);
     }
 
-    /// Brings the next round forward when a host that was off has rejoined. It is about to receive VMs, and if its
-    /// device still reports "off", the cluster should learn that soon.
-    fn hurry_after_return(&mut self, now: Moment) {
+    /// Brings the next round forward when a device may have been repaired, or a host that was off has rejoined. That host
+    /// is about to receive VMs, and if its device still reports "off", the cluster should learn that soon.
+    fn hurry(&mut self, now: Moment) {
         let Some(order) = &self.order else { return };
-        if self.remaining.is_empty() && self.absent.iter().any(|host| order.members.contains_key(host)) {
+        let has_returned = self.absent.iter().any(|host| order.members.contains_key(host));
+        if self.remaining.is_empty() && (has_returned || self.may_be_repaired) {
             self.next_at = self.next_at.min(now + MEMBERS_APART * (order.place + 1));
         }
     }
@@ -106,7 +116,7 @@ impl DeviceChecks {
             let pause = if result.is_empty() { AGAIN_AFTER_SUCCESS } else { AGAIN_AFTER_PROBLEM };
             self.next_at = context.now + if is_reported { pause } else { context.settings.report_again };
             if is_reported {
-                self.hurry_after_return(context.now);
+                self.hurry(context.now);
             } else {
                 context.out.push(FenceAction::Report(EntryPayload::DevicesChecked {
                     problems: result.clone(),
@@ -118,17 +128,30 @@ impl DeviceChecks {
         }
         if self.remaining.is_empty() {
             self.remaining = order.targets.iter().cloned().collect();
+            self.may_be_repaired = false;
         }
         self.query_current_device(context);
     }
 
     fn query_current_device(&mut self, context: &mut AttemptContext<'_>) {
-        let Some(target) = self.remaining.front() else { return };
+        let Some((order, target)) = self.order.as_ref().zip(self.remaining.front()) else { return };
         let DeviceTarget { node, name, device, fence_device, flaw } = target;
         if let Some(flaw) = flaw {
             return self.finish(context, Some((false, None, flaw.clone())));
         }
-        self.asked_during = self.order.as_ref().and_then(|order| order.members.get(node)).copied();
+        self.asked_during = order.members.get(node).copied();
+        if self.failure.is_none() {
+            match self.logins.permission(order, &Port::of(order, target), self.failures, context.now) {
+                Permission::LogIn => {}
+                Permission::Wait(_) if self.failures + 1 < TRIES => {
+                    (self.failures, self.next_at) = (self.failures + 1, context.now + BETWEEN_TRIES);
+                    return;
+                }
+                Permission::Wait(problem) | Permission::Refused(problem) => {
+                    self.failure = Some((problem.fault, problem.reason))
+                }
+            }
+        }
         match fence_call::arguments(device, fence_device, name) {
             Ok(arguments) => {
                 // If the agent has no `status`, reading its metadata at least shows that it is installed.
@@ -155,6 +178,12 @@ impl DeviceChecks {
             let excused = matches!(how, RunEnd::Succeeded { output } if lacks_status(output));
             return self.finish(context, (!excused).then_some((false, fault, why)));
         }
+        let Some((order, target)) = self.order.clone().zip(self.remaining.front()) else { return };
+        let port = Port::of(&order, target);
+        if !matches!(how, RunEnd::Cancelled | RunEnd::NotQuorate) {
+            self.logins.note_login(&order, &port, !matches!(how, RunEnd::Failed { .. }));
+        }
+        let was_refused = self.logins.was_refused(&port);
         match how {
             RunEnd::Succeeded { .. } | RunEnd::FoundAnswering => self.finish(context, None),
             // "Off" for a member is not yet a fault: the host may have lost power a moment ago, and corosync has not
@@ -169,8 +198,15 @@ impl DeviceChecks {
             RunEnd::FoundOff | RunEnd::StillAnswers { .. } => {
                 self.finish(context, Some((true, None, "it says that the host is off".to_owned())))
             }
-            RunEnd::Failed { why, fault } if self.failures + 1 >= TRIES => self.failure = Some((*fault, why.clone())),
-            RunEnd::Failed { .. } => {
+            RunEnd::Failed { why, fault } if self.failures + 1 >= TRIES || was_refused && is_refusal(*fault) => {
+                self.failure = Some((*fault, why.clone()));
+            }
+            RunEnd::Failed { why, fault } => {
+                if self.failures == 0 && is_refusal(*fault) && !order.lacks_unconfirmed {
+                    let first = DeviceProblem { is_unconfirmed: true, ..problem_of(port, *fault, why.clone()) };
+                    let problems = order.reported.iter().flatten().cloned().chain([first]).collect();
+                    context.out.push(FenceAction::Report(EntryPayload::DevicesChecked { problems, version: None }));
+                }
                 self.failures += 1;
                 self.next_at = context.now + BETWEEN_TRIES;
             }
@@ -184,17 +220,13 @@ impl DeviceChecks {
         self.failures = 0;
         let off_during = self.off_during.take();
         self.next_at = context.now;
-        let Some(target) = self.remaining.pop_front() else { return };
-        if let Some((says_off, fault, reason)) = problem {
-            let earlier = self.order.iter().flat_map(|order| &order.targets).take_while(|other| **other != target);
-            let port = earlier
-                .filter(|it| it.node == target.node && it.fence_device == target.fence_device)
-                .count()
-                .try_into()
-                .ok();
-            let (device, off_during) = (target.fence_device.name, if says_off { off_during } else { None });
-            self.found.push(DeviceProblem { node: target.node, device, port, says_off, off_during, fault, reason });
-        }
+        let Some((order, target)) = self.order.as_ref().zip(self.remaining.pop_front()) else { return };
+        let problem = problem.map(|(says_off, fault, reason)| {
+            let off_during = if says_off { off_during } else { None };
+            DeviceProblem { says_off, off_during, ..problem_of(Port::of(order, &target), fault, reason) }
+        });
+        self.logins.note_result(order, target, problem.as_ref(), context.now);
+        self.found.extend(problem);
         if self.remaining.is_empty() {
             let absent = self.found.iter().filter(|it| it.says_off && it.off_during.is_none());
             self.absent = absent.map(|it| it.node).collect();
@@ -218,5 +250,18 @@ impl DeviceChecks {
         if of_members(&problems) > of_members(reported) {
             context.out.push(FenceAction::Report(EntryPayload::DevicesChecked { problems, version: None }));
         }
+    }
+}
+
+fn problem_of(Port { node, device, number }: Port, fault: Option<DeviceFault>, reason: String) -> DeviceProblem {
+    DeviceProblem {
+        node,
+        device,
+        port: number,
+        says_off: false,
+        off_during: None,
+        fault,
+        reason,
+        is_unconfirmed: false,
     }
 }

@@ -20,6 +20,7 @@ mod attempt;
 mod device_checks;
 mod driver;
 mod fence_attempt;
+mod logins;
 mod power_cycle;
 mod progress;
 mod sessions;

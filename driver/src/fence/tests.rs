@@ -180,12 +180,14 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
             off_during: None,
             fault: (!says_off).then_some(DeviceFault::Other),
             reason,
+            is_unconfirmed: false,
         }
     };
     let problems = vec![
         problem(3, "bad", false, "it ended with exit status 1"),
         problem(4, "other", true, "it says that the host is off"),
     ];
+    assert_eq!(host.devices.remove(0), [DeviceProblem { is_unconfirmed: true, ..problems[0].clone() }]);
     assert_eq!(host.devices, [problems.clone(), problems.clone()], "the first report may have been lost");
     host.step(device_order(&["good", "bad", "other"], Some(problems)));
     host.wait(Duration::from_secs(250));
@@ -478,7 +480,10 @@ fn the_debug_text_of_a_run_hides_its_arguments() {
     work.devices.get_mut("a").unwrap().arguments = vec![("passwd".to_owned(), "hunter2".to_owned())];
     host.list_work(&[work]);
     let run = &host.runs[0];
-    assert!(input_text(&run.arguments).contains("passwd=hunter2") && !format!("{run:?}").contains("hunter2"));
+    assert!(
+        belay_config::fence_call::text(&run.arguments).contains("passwd=hunter2")
+            && !format!("{run:?}").contains("hunter2")
+    );
 }
 
 #[derive(Clone, Debug)]

@@ -123,10 +123,18 @@ pub(super) fn order_devices(
     let Some((record, config)) = record.zip(overview.context.cluster()) else { return order.take().is_some() };
     let reported = record.devices.as_ref().map(|report| &report.problems);
     let members = || presences(overview.context, overview.membership);
+    let others = || {
+        let others = overview.membership.iter().filter(|(id, record)| *id != me && record.in_view());
+        others.map(|(id, record)| (id, record.devices.as_ref().map_or(&[][..], |report| &report.problems)))
+    };
+    let lacks_unconfirmed = !overview.context.has(FeatureGate::BmcsMayFalter);
     let is_current = |order: &DeviceOrder| {
         order.version == config.version
+            && order.lacks_unconfirmed == lacks_unconfirmed
             && order.reported.as_ref() == reported
             && members().eq(order.members.iter().map(|(id, presence)| (*id, *presence)))
+            && others().count() == order.others.len()
+            && others().all(|(id, problems)| order.others.get(&id).is_some_and(|known| known == problems))
     };
     if order.as_deref().is_some_and(is_current) {
         return false;
@@ -139,6 +147,9 @@ pub(super) fn order_devices(
         members: members().collect(),
         missed_within: missed_within(config),
         reported: reported.cloned(),
+        host: me,
+        lacks_unconfirmed,
+        others: others().map(|(id, problems)| (id, problems.to_vec())).collect(),
     }));
     true
 }

@@ -320,6 +320,12 @@ pub struct DeviceOrder {
     pub missed_within: Span,
     /// The problems that the state has from this host; `None` if it has not reported since it joined.
     pub reported: Option<Vec<DeviceProblem>>,
+    /// This host.
+    pub host: NodeId,
+    /// The problems that the state has from each other member.
+    pub others: BTreeMap<NodeId, Vec<DeviceProblem>>,
+    /// The active protocol has no unconfirmed problems, and would raise an alarm for one.
+    pub lacks_unconfirmed: bool,
 }
 
 /// A fence device, with the arguments for one host.

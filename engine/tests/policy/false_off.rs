@@ -18,8 +18,16 @@ fn is_barred(ports: usize, asked: fn(Presence) -> Option<Presence>) -> bool {
     let order = cluster.state.assignments(ONE, cluster.state.index()).devices.unwrap();
     assert_eq!(order.targets.len(), 2);
     let (device, off_during) = ("pdu".to_owned(), asked(order.members[&TWO]));
-    let problem =
-        DeviceProblem { port: None, node: TWO, device, says_off: true, off_during, fault: None, reason: String::new() };
+    let problem = DeviceProblem {
+        is_unconfirmed: false,
+        port: None,
+        node: TWO,
+        device,
+        says_off: true,
+        off_during,
+        fault: None,
+        reason: String::new(),
+    };
     cluster.apply(ONE, EntryPayload::DevicesChecked { version: None, problems: vec![problem; ports] });
     // The administrator corrects only one port, and the other machine is switched on.
     cluster.apply(

@@ -57,8 +57,16 @@ fn a_watchdog_behind_a_bmc_counts_once_it_is_armed_and_does_not_replace_the_fenc
 fn a_second_device_that_no_member_can_use_does_not_cover_a_loss_of_power() {
     let mut cluster = cluster("", "<method name='2'><device name='pdu'/></method>");
     let (device, reason) = ("pdu".into(), "no answer".into());
-    let problem =
-        DeviceProblem { port: None, node: THREE, device, says_off: false, off_during: None, fault: None, reason };
+    let problem = DeviceProblem {
+        is_unconfirmed: false,
+        port: None,
+        node: THREE,
+        device,
+        says_off: false,
+        off_during: None,
+        fault: None,
+        reason,
+    };
     for member in [ONE, TWO] {
         assert_eq!(reasons(&cluster)[2], "");
         cluster.apply(member, EntryPayload::DevicesChecked { version: None, problems: vec![problem.clone()] });

@@ -52,8 +52,16 @@ fn bmc_is_silent(cluster: &mut Cluster) {
 fn a_lost_host_with_a_dead_bmc_is_one_critical_alarm_before_all_others() {
     let mut cluster = with_bmcs(&["db1", "web1"]);
     let (device, fault, reason) = ("b2".into(), Some(DeviceFault::Silent), OUTPUT.into());
-    let problems =
-        vec![DeviceProblem { port: None, node: TWO, device, says_off: false, off_during: None, fault, reason }];
+    let problems = vec![DeviceProblem {
+        is_unconfirmed: false,
+        port: None,
+        node: TWO,
+        device,
+        says_off: false,
+        off_during: None,
+        fault,
+        reason,
+    }];
     cluster.apply(ONE, EntryPayload::DevicesChecked { version: None, problems });
     assert_eq!(
         cluster.alarm_texts(),

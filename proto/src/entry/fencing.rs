@@ -25,6 +25,9 @@ pub struct DeviceProblem {
     pub fault: Option<DeviceFault>,
     /// The error, without secrets.
     pub reason: String,
+    /// The agent has failed only once so far. That is no problem yet, but tells the other members to spare the account.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unconfirmed: bool,
 }
 
 /// A period during which a host is a member without interruption, and its fence devices stay the same.

@@ -50,7 +50,7 @@ crate::since! {
         V0_5: QemuDidNotStart { error };
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
-    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; }
+    struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; V0_5: is_unconfirmed; }
     struct Presence { V0_3: since, version; }
     enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
     enum FenceOutcome {

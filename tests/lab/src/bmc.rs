@@ -61,6 +61,8 @@ pub enum BmcFault {
     /// It accepts the command to power off, and truthfully reports that the host is still on. The test decides when the power goes
     /// off.
     Postpones,
+    /// It fails this many requests, and then works again.
+    Fails(u32),
 }
 
 /// All BMCs of a lab.
@@ -207,6 +209,10 @@ impl Shared {
             (Some((BmcFault::Slow(takes), done)), _) => {
                 answers_at = done.filter(|done| now < *done + REPEATED_WITHIN).unwrap_or(now + *takes);
                 *done = Some(answers_at);
+            }
+            (Some((BmcFault::Fails(left @ 1..), _)), _) => {
+                *left -= 1;
+                anyhow::bail!("the BMC is busy");
             }
             (Some((BmcFault::Postpones, _)), "set power 0") => return Ok("postponed".to_owned()),
             (Some((BmcFault::TooEarly(_), Some(_))), "get power") => return Ok("power:0".to_owned()),

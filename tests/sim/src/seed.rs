@@ -277,6 +277,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         let holds = holds && (!has(Extra::Everyday) || sim.live_an_ordinary_day(rng));
         let holds = holds && (!has(Extra::Replacement) || sim.replace_a_host(rng));
         let holds = holds && (!has(Extra::NewDevices) || sim.lose_a_host_with_a_new_device(rng));
+        let holds = holds && (!has(Extra::WrongPassword) || sim.mistype_a_password(rng));
         let holds = holds && (!has(Extra::Rename) || sim.rename_a_vm(rng));
         let holds = holds && (!has(Extra::Restore) || sim.restore_a_backup(rng));
         if holds && (!has(Extra::Maintenance) || sim.live_with_maintenance()) {

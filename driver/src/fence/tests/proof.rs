@@ -111,7 +111,7 @@ fn an_unknown_agent_is_no_problem_if_its_metadata_has_no_status() {
     }
     let output = "<resource-agent><actions><action name='off'/></actions></resource-agent>".to_owned();
     host.expect("mine metadata of node2", RunEnd::Succeeded { output });
-    assert_eq!(host.devices, [[]]);
+    assert!(matches!(&host.devices[..], [first, last] if first[0].is_unconfirmed && last.is_empty()));
 }
 
 #[test]

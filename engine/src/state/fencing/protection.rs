@@ -194,12 +194,12 @@ pub(in crate::state) fn note_devices_checked(membership: &mut Membership, from: 
     membership.note_devices(from, Some(report));
 }
 
-/// Whether a reported problem is a real one. A failure to answer always is, but "off" is expected if the host is
+/// Whether a reported problem is a real one. A repeated failure always is, but "off" is expected if the host is
 /// absent, and from a fabric fencing device until the host has unfenced itself.
 pub(crate) fn is_real_problem(overview: Overview<'_>, problem: &DeviceProblem) -> bool {
     let config = overview.context.host(problem.node);
     let only_storage = config.is_some_and(|node| node.opens_with(&problem.device));
-    !problem.says_off || overview.membership.is_present(problem.node) && !only_storage
+    !problem.is_unconfirmed && (!problem.says_off || overview.membership.is_present(problem.node) && !only_storage)
 }
 
 belay_proto::since! {

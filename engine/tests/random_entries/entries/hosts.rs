@@ -130,6 +130,7 @@ impl EntryGenerator<'_, '_> {
                 off_during: None,
                 fault: None,
                 reason,
+                is_unconfirmed: false,
             }
         };
         EntryPayload::DevicesChecked { version: None, problems: (0..2).map(problem).collect() }

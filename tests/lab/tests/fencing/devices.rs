@@ -59,6 +59,19 @@ pub(crate) fn slow(cluster: &Cluster) -> Result<()> {
     bring_back(cluster, &[host])
 }
 
+/// The members take turns until the BMC works again.
+pub(crate) fn busy(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["host-not-fenced", "fence-device-fails"]);
+    let (host, witness) = (cluster.host("h3")?, cluster.host("h1")?);
+    let vms = vms_of(cluster, &[host])?;
+    let hung = Instant::now();
+    cluster.lab.set_habit(host, Some(BmcFault::Fails(5)));
+    causes(witness, "could not fence h3", || host.freeze(true))?;
+    run_elsewhere(cluster, &vms, &[host], hung)?;
+    cluster.lab.set_habit(host, None);
+    bring_back(cluster, &[host])
+}
+
 /// The host is down only when both are off.
 pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
     expect::alarms(&["fence-device-fails"]);

@@ -29,6 +29,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the password of a BMC has changed", devices::wrong_password)
         .scene("a BMC says too early that its host is off", devices::too_early)
         .scene("a slow BMC says that its host is off", devices::slow)
+        .scene("a BMC fails a few requests", devices::busy)
         .scene("a fence device belongs to another machine", devices::of_another_machine)
         .scene("two hosts have each other's BMC", devices::swapped)
         .scene("a host has two power supplies", devices::two_supplies)

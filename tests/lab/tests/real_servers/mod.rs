@@ -22,6 +22,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         )
         .scene("the ports are open only to the other hosts, and other ports stay open", story::ports)
         .scene("all hosts are patched, and the guest keeps running", story::patch)
+        .scene("a wrong password does not lock a BMC's account", story::wrong_password)
         .scene("a host hangs, is switched off over Redfish, and its guest runs elsewhere", story::lose_host)
         .step("a host leaves, and the ports are closed in both directions", story::leave)
         .scene("a host with the BMC of another one is refused, with the reason", story::wrong_bmc);

@@ -137,6 +137,20 @@ pub(super) fn patch(site: &Site) -> Result<()> {
     Ok(())
 }
 
+/// The last login shows that the account is not locked.
+pub(super) fn wrong_password(site: &Site) -> Result<()> {
+    expect::alarms(&["fence-device-fails"]);
+    let first = site.user.lab.host("node1")?;
+    let set =
+        |password: &str, options: &str| format!("belay fence-device set bmc-node3 passwd={password} --yes {options}");
+    let shows = |text: &str| first.must("belay status").is_ok_and(|status| status.contains(text));
+    first.must(&set("mistyped", ""))?;
+    until("no host can log in", PATIENCE, || shows("no other host can fence it").then_some(()))?;
+    first.must(&set(bmc::PASSWORD, "--test"))?;
+    ensure!(!first.run(&set("mistyped", "--test"))?.ok(), "a wrong password has passed the test");
+    until("the alarm clears", PATIENCE, || (!shows("could not fence")).then_some(())).map(drop)
+}
+
 pub(super) fn lose_host(site: &Site) -> Result<()> {
     expect::failovers();
     let Session { lab, watch, .. } = &site.user;

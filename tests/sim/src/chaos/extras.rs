@@ -49,10 +49,12 @@ pub(crate) enum Extra {
     Witness,
     /// That witness has a vote, if the number of hosts is even. Two hosts then have no `two_node`.
     TieBreaker,
+    /// After the faults, the cluster has a wrong password for a BMC for a while.
+    WrongPassword,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 21] = [
+const EXTRAS: [(Extra, &str, u64); 22] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -74,6 +76,7 @@ const EXTRAS: [(Extra, &str, u64); 21] = [
     (Extra::Restore, "restore", 10),
     (Extra::Witness, "witness", 35),
     (Extra::TieBreaker, "tie_breaker", 70),
+    (Extra::WrongPassword, "wrong_password", 6),
 ];
 
 impl Extra {

@@ -1,4 +1,4 @@
-//! Changes the address of a BMC, and checks that its host can still be fenced.
+//! Changes the address or the password of a BMC, and checks that its host can still be fenced.
 //!
 //! Belay does not trust "off" from a changed fence device until the device has reported "on" once. So it has to query
 //! the device while the host is still running, or a later failover would be blocked.
@@ -6,7 +6,7 @@
 use crate::rng::Rng;
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::sim::Sim;
-use belay_proto::NodeId;
+use belay_proto::{FeatureGate, NodeId};
 
 impl Sim {
     /// An administrator on this host changes the device of any host.
@@ -20,6 +20,23 @@ impl Sim {
     fn move_bmc(&mut self, host: NodeId) {
         self.shape.version = self.conf_version + 1;
         self.shape.bmc_ports.insert(host.0, 623 + self.shape.version);
+    }
+
+    /// Gives the cluster a wrong password for a BMC, for up to 20 minutes. Returns false if that locks the account.
+    pub(crate) fn mistype_a_password(&mut self, rng: &mut Rng) -> bool {
+        let Some(host) = rng.pick(&self.ids()).filter(|_| !self.shape.fabric_fencing) else { return true };
+        if !self.newest_protocol.has(FeatureGate::BmcsMayFalter) {
+            return true;
+        }
+        self.bmcs.accounts.entry(host).or_default().has_other_password = true;
+        self.shape.version = self.conf_version + 1;
+        self.configure_by_command(host);
+        let holds = self.run_for(rng.range(30_000, 1_200_000));
+        if self.bmcs.accounts.remove(&host).is_some_and(|account| account.locked_until > 0) {
+            self.report_violation("L1", format!("the checks of the BMC of node{host} have locked its account"));
+            return false;
+        }
+        holds && self.settle(CONVERGES_WITHIN_MS)
     }
 
     /// Changes a host's fence device, and cuts the host's power 15 s later. Returns false if an invariant is violated.

@@ -65,6 +65,8 @@ pub enum Event {
     HangLibvirt(NodeId),
     /// The watchdog of a host does not reset it any more.
     JamWatchdog(NodeId),
+    /// Whether the BMC of a host has another password than `cluster.conf` from now on.
+    OtherPassword(NodeId, bool),
     /// An administrator stops libvirt on a host.
     StopLibvirt(NodeId),
     /// The disks of all VMs on a host hang.
@@ -345,6 +347,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("restore libvirt", Event::RestoreLibvirt),
         ("stop libvirt", Event::StopLibvirt),
         ("jam watchdog", Event::JamWatchdog),
+        ("change password", |host| Event::OtherPassword(host, true)),
+        ("restore password", |host| Event::OtherPassword(host, false)),
         ("hang libvirt", Event::HangLibvirt),
         ("hang storage", Event::HangStorage),
         ("fail storage", Event::FailStorage),

@@ -299,6 +299,7 @@ impl<'a> Player<'a> {
             Event::RestoreLibvirt(host) => sim.silence_libvirt(*host, 0),
             Event::Split(sides) => sim.partition(&sides.iter().map(Vec::as_slice).collect::<Vec<_>>()),
             Event::Mend => sim.rejoin(),
+            Event::OtherPassword(host, is) => sim.bmcs.accounts.entry(*host).or_default().has_other_password = *is,
             Event::SwapDevices(one, other) => sim.swap_devices(*one, *other),
             Event::SidesHearThemselves => sim.sides_hear_themselves = true,
             Event::HangLibvirt(host) => {

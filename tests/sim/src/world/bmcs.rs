@@ -5,10 +5,41 @@ use crate::sim::{Sim, SimEvent, WorldEvent};
 use belay_proto::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The policy of IBM's OpenBMC: five failed logins lock the account for five minutes, and each further login restarts
+/// that time. Failures count for as long as they do by default in `pam_faillock`.
+const FAILED_LOGINS: usize = 5;
+const COUNTED_FOR_MS: u64 = 900_000;
+const LOCKED_FOR_MS: u64 = 300_000;
+
+/// The account that the fence agents use on one BMC.
+#[derive(Debug, Default)]
+pub(crate) struct Account {
+    /// Its password differs from the one in `cluster.conf`.
+    pub(crate) has_other_password: bool,
+    failed_at: Vec<u64>,
+    /// Zero if it has never been locked.
+    pub(crate) locked_until: u64,
+}
+
+impl Account {
+    pub(super) fn log_in(&mut self, now: u64) -> bool {
+        let is_accepted = !self.has_other_password && self.locked_until <= now;
+        self.failed_at.retain(|at| !is_accepted && now < at + COUNTED_FOR_MS);
+        if !is_accepted {
+            self.failed_at.push(now);
+        }
+        if self.failed_at.len() >= FAILED_LOGINS || now < self.locked_until {
+            self.locked_until = now + LOCKED_FOR_MS;
+        }
+        is_accepted
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Bmcs {
     /// The hosts whose BMC has no power.
     pub(crate) dead: BTreeSet<NodeId>,
+    pub(crate) accounts: BTreeMap<NodeId, Account>,
     /// When each BMC carries out an "off" that it has accepted.
     accepted: BTreeMap<NodeId, u64>,
     /// The hosts that a BMC has switched off after its agent was stopped, and that have not booted since.

@@ -181,6 +181,14 @@ impl Sim {
             // A dead BMC does not refuse the connection, so the agent runs into its timeout.
             return self.times_out(host, &run);
         }
+        let now = self.now;
+        if run.purpose != Purpose::Metadata && self.bmcs.accounts.get_mut(&run.victim).is_some_and(|it| !it.log_in(now))
+        {
+            self.trace.note(now, host, || format!("fails to log in to the BMC of node{}", run.victim));
+            let how = RunEnd::Failed { why: "the login has failed".to_owned(), fault: Some(DeviceFault::NoAccess) };
+            let takes = self.rng.range(300, 3000);
+            return self.fence_after(host, takes, FenceExecutorEvent::Ends { run: id, how });
+        }
         match run.purpose {
             Purpose::Metadata => {
                 let delay = self.rng.range(5, 40);
