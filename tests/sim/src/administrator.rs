@@ -21,6 +21,7 @@
 //!   (`host-not-unfenced`).
 
 use crate::chaos::lasting::LastingFault;
+use crate::checks::excuses::Excuse;
 use crate::sim::{Daemon, Host, Sim, WorldEvent};
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeState;
@@ -88,6 +89,8 @@ impl Sim {
             && !self.begins_without(Protocol::V0_5)
             && state.protocol() >= Protocol::V0_5
             && matches!(outcome, Some(FenceOutcome::FoundOff { .. }))
+            // With `two_node`, what a host has decided alone is lost if the other one's state wins when they meet.
+            && !self.excuse(Excuse::PairForgotItsOff, self.shape.two_node && self.facts.were_apart)
     }
 
     /// Whether the members have a majority only if those with hung stores are counted. Nothing is committed then, so no

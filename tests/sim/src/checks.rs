@@ -22,7 +22,7 @@
 //! # Excuses
 //!
 //! A check *excuses* a case when it lets it pass although it looks like a violation. Each excuse weakens the check, so
-//! it must be narrow, and say why. The usual reasons are:
+//! it must be narrow, and say why. `excuses.rs` counts them. The usual reasons are:
 //!
 //! * Belay could not know yet. For example, the event about a VM that an administrator has just started was lost.
 //! * An administrator has overridden Belay, for example by confirming that a running host is off.
@@ -31,6 +31,7 @@
 
 pub(crate) mod answers;
 pub(crate) mod decisions;
+pub(crate) mod excuses;
 pub(crate) mod executors;
 pub(crate) mod facts;
 mod harm;

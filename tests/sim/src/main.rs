@@ -5,7 +5,7 @@ use anyhow::{Context, Result, bail};
 use belay_proto::{Protocol, Software};
 use belay_sim::cut::Reduction;
 use belay_sim::scenario;
-use belay_sim::seed::{LastingFault, Options, Report, run_seed};
+use belay_sim::seed::{Excuse, LastingFault, Options, Report, run_seed};
 use belay_sim::shrink::shrink;
 use clap::{Parser, ValueEnum};
 use std::collections::BTreeMap;
@@ -144,6 +144,8 @@ struct Totals {
     fenced: u64,
     requests: u64,
     decisions: BTreeMap<u64, String>,
+    /// How many seeds have needed each excuse.
+    excuses: BTreeMap<Excuse, u64>,
     failed: Vec<Report>,
 }
 
@@ -151,6 +153,9 @@ impl Totals {
     fn add(&mut self, report: Report) {
         if report.excused {
             println!("seed {} ends early, at a known fault of an earlier release", report.seed);
+        }
+        for excuse in &report.excuses {
+            *self.excuses.entry(*excuse).or_default() += 1;
         }
         self.seeds += 1;
         self.steps += report.steps;
@@ -292,6 +297,10 @@ fn print_totals(sum: &Totals, took: Duration) {
         sum.fenced,
         sum.failed.len()
     );
+    if !sum.excuses.is_empty() {
+        let counts = Vec::from_iter(sum.excuses.iter().map(|(excuse, seeds)| format!("{excuse:?} {seeds}")));
+        println!("seeds that needed an excuse: {}", counts.join(", "));
+    }
 }
 
 fn print_smallest(seed: u64, options: &Options) {

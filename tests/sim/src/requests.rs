@@ -1,6 +1,7 @@
 //! The requests of administrators: sends them, and sends them again when their daemon dies.
 
 use crate::chaos::lasting::LastingFault;
+use crate::checks::excuses::Excuse;
 use crate::checks::facts::RequestRecord;
 use crate::shape::service_of;
 use crate::sim::Sim;
@@ -51,6 +52,7 @@ impl Sim {
             if !storage_cut_off && self.sees_in_ring(through, node) || self.writes_heartbeats(node) {
                 return;
             }
+            self.excuse(Excuse::RunningHostConfirmedOff, true);
             self.exempt_from_single_copy(node);
             if !storage_cut_off {
                 self.resources_mut(node).into_iter().for_each(|resources| resources.is_exempt = true);

@@ -11,6 +11,7 @@ use crate::chaos::faults::Fault;
 pub use crate::chaos::lasting::LastingFault;
 use crate::chaos::lasting::{self, LastingFaults};
 use crate::chaos::{Chaos, everyday};
+pub use crate::checks::excuses::Excuse;
 use crate::checks::known_bugs::KNOWN_FAULT;
 use crate::checks::placement::must_wait;
 use crate::cut::Reduction;
@@ -123,6 +124,8 @@ pub struct Report {
     pub failure: Option<Failure>,
     /// The run stopped early, at a known bug of an earlier release.
     pub excused: bool,
+    /// The excuses that the checks have needed.
+    pub excuses: BTreeSet<Excuse>,
     /// The newest lines of the trace, or all of them with `keep_all`.
     pub trace: String,
 }
@@ -290,6 +293,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         }
     }
     let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == KNOWN_FAULT).is_some();
+    sim.excuse(Excuse::BugOfRelease, excused);
     let failure = sim.facts.violation.clone();
     Report {
         seed,
@@ -307,6 +311,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         decisions: sim.trace.decisions(),
         failure: failure.map(|(invariant, what)| Failure { invariant, what, after_faults: !in_chaos }),
         excused,
+        excuses: sim.excuses.take(),
         trace: sim.trace.tail(),
     }
 }

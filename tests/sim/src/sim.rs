@@ -8,6 +8,7 @@
 
 use crate::chaos::lasting::LastingFault;
 use crate::chaos::{Chaos, FailureRates};
+use crate::checks::excuses::Excuse;
 use crate::checks::facts::GroundTruth;
 use crate::queue::Queue;
 use crate::rng::Rng;
@@ -43,6 +44,7 @@ use belay_proto::entry::{EntryPayload, Request};
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::witness::service::News;
 use belay_proto::{Index, NodeId, RequestId, ServiceName};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The wall clock when a simulation begins.
@@ -239,6 +241,8 @@ pub struct Sim {
     /// Miswired fence devices: maps a host to the other host that its device really switches.
     pub(crate) wrong_cables: BTreeMap<NodeId, NodeId>,
     pub(crate) bmcs: Bmcs,
+    /// The excuses that the checks have needed. Most checks only borrow the simulator.
+    pub(crate) excuses: RefCell<BTreeSet<Excuse>>,
     pub(crate) next_id: u64,
     pub(crate) position: u64,
     pub(crate) conf: String,
@@ -328,6 +332,7 @@ impl Sim {
             sides_hear_themselves: false,
             wrong_cables: BTreeMap::new(),
             bmcs: Bmcs::default(),
+            excuses: RefCell::default(),
             next_id: 0,
             position: 0,
             conf: conf.1,

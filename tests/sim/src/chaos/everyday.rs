@@ -5,6 +5,7 @@
 //! incident hits the settled cluster and outlasts the timeouts, so that any restart of a guest must be its effect.
 
 use super::faults::Fault;
+use crate::checks::excuses::Excuse;
 use crate::rng::Rng;
 use crate::scenario::GuestEvent;
 use crate::seed::CONVERGES_WITHIN_MS;
@@ -60,7 +61,8 @@ impl Sim {
         // Without a network, watchdogs reset all hosts. And a host that has quorum alone fences the others: corosync
         // and the witness show it the same after a dead switch as after a partition, whose failover must not wait for
         // `quorum_grace`. Both are documented exceptions to L5, so these clusters get no switch reboot here.
-        let survives_switch = self.shape.watchdogs.is_empty() && !self.shape.lets_one_host_go_on();
+        let survives_switch = !self
+            .excuse(Excuse::SwitchRebootLeftOut, !self.shape.watchdogs.is_empty() || self.shape.lets_one_host_go_on());
         let kinds = Vec::from_iter(FAULTS.into_iter().filter(|kind| *kind != Fault::SwitchReboots || survives_switch));
         let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&kinds)) else { return true };
         let (Ok(service), true) = (service_of(&guest), self.newest_protocol.has(FeatureGate::FencingIsWeighed)) else {

@@ -8,6 +8,7 @@
 //! In some cases waiting is correct, because the state of a service is unknown and its host must not be fenced.
 //! `note_unknown_services` and `must_not_be_fenced_for` define them.
 
+use crate::checks::excuses::Excuse;
 use crate::checks::placement::{dependency_is_down, violated_rule};
 use belay_engine::state::State;
 use clap::ValueEnum;
@@ -141,8 +142,12 @@ impl Sim {
             self.break_for_good(host, what);
         }
         self.end_modes();
-        let quorate = self.run_for(NOTICED_WITHIN_MS) && !self.lacks_quorum();
-        let holds = if quorate { self.works_meanwhile(&mut lasting) } else { self.run_for(ALARM_WITHIN_MS) };
+        let quorate = self.run_for(NOTICED_WITHIN_MS) && !self.excuse(Excuse::NoQuorumLeft, self.lacks_quorum());
+        let holds = if quorate {
+            self.works_meanwhile(&mut lasting)
+        } else {
+            self.run_for(ALARM_WITHIN_MS) && self.isolated_winner_recovers()
+        };
         if !holds {
             return false;
         }
@@ -191,12 +196,33 @@ impl Sim {
         // An isolated host is a half too. Both halves see the same partition, so no program could tell which one is
         // at fault, and once the isolated host has won, quorum for the other one would be a split brain. The winner
         // may have fenced the loser, which then cannot show its alarm.
-        let has_won = |h: &Host| {
-            self.broken.get(&h.id) == Some(&LastingFault::Network)
-                && h.daemon.as_ref().is_some_and(|it| it.node.quorate())
-        };
         self.newest_state().is_some_and(|state| state.place_of_vote(NodeId(1)).is_some())
-            && !self.hosts.values().any(|h| is_refused(h) || has_won(h))
+            && !self.excuse(Excuse::IsolatedHalfHasWon, self.isolated_winner().is_some())
+            && !self
+                .excuse(Excuse::WitnessRefusesHalf, self.hosts.values().any(is_refused) && self.has_missed_a_claim())
+    }
+
+    /// Whether the newest claim on the witness is that of a half with a host that is broken now.
+    fn has_missed_a_claim(&self) -> bool {
+        self.newest_claim().is_some_and(|claim| claim.voters.iter().any(|id| self.broken.contains_key(id)))
+    }
+
+    /// The state of a host that has lost its network for good, and has won the tie.
+    fn isolated_winner(&self) -> Option<&State> {
+        let isolated = self.broken.iter().filter(|(_, what)| self.shape.tie_breaker && **what == LastingFault::Network);
+        let mut nodes = isolated.filter_map(|(host, _)| Some(&self.daemon(*host)?.node));
+        Some(nodes.find(|node| node.quorate())?.state())
+    }
+
+    /// Checks that such a winner has released the services of each other host that it can fence (L1).
+    fn isolated_winner_recovers(&mut self) -> bool {
+        let has_device = |id: &NodeId| !self.shape.unfenceable.contains(&id.0) && !self.bmcs.dead.contains(id);
+        let armed = self.isolated_winner().filter(|state| state.disarmed().is_none());
+        let waiting = armed.and_then(|state| state.victims().map(|(id, _)| id).find(has_device));
+        if let Some(id) = waiting {
+            self.report_violation("L1", format!("the isolated host has won the tie, and does not fence node{id}"));
+        }
+        waiting.is_none()
     }
 
     fn works_meanwhile(&mut self, lasting: &mut LastingFaults) -> bool {

@@ -4,6 +4,7 @@
 //! Two cases are excused. The cluster keeps answers only for a limited time and up to a limited number. And with
 //! `two_node`, an answer that one host gave alone is lost if the other host's state wins when they meet again.
 
+use crate::checks::excuses::Excuse;
 use crate::checks::facts::RequestRecord;
 use crate::sim::Sim;
 use belay_proto::control::Verdict;
@@ -41,9 +42,13 @@ impl Sim {
                 (asked.answer, asked.answered_ms) = (Some(verdict), now);
                 asked.answered_index = index;
             }
-            Some(before) if *before != verdict && !asked.answered_alone && !forgotten => {
+            Some(before) if *before != verdict => {
                 let what = format!("{id} was answered '{}' and then '{}'", before.code, verdict.code);
-                self.report_violation("S12", what);
+                let was_alone = asked.answered_alone;
+                if !self.excuse(Excuse::AnswerExpired, forgotten) && !self.excuse(Excuse::PairAnsweredAlone, was_alone)
+                {
+                    self.report_violation("S12", what);
+                }
             }
             Some(_) => {}
         }

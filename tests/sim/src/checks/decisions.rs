@@ -4,6 +4,7 @@
 //! It also checks `belay lock` and the cluster clock. An entry is checked only on the first member that applies it,
 //! because S4 shows that the others reach the same state.
 
+use crate::checks::excuses::Excuse;
 use crate::shape::domain_of;
 use crate::sim::{Host, Sim};
 use crate::world::hypervisor::Origin;
@@ -226,7 +227,11 @@ impl Sim {
         let adopts = seen == Some(&Observation::Running) && change.after.phase == Phase::Started { owner: change.from };
         let is_safe = matches!(change.before.phase, Phase::EndedFrozen { .. })
             && (change.after.unanswered.contains(&owner) || change.after.phase == Phase::Starting { owner } || adopts);
-        if taken && !is_safe && (heard || !self.shape.two_node) && self.runs_for_long(owner, change.service) {
+        if taken
+            && self.runs_for_long(owner, change.service)
+            && !self.excuse(Excuse::FrozenVmStartedUnseen, is_safe)
+            && !self.excuse(Excuse::PairMissedRestart, !heard && self.shape.two_node)
+        {
             let what = format!("{} runs on node{owner} and is now {:?}", change.service, change.after.phase);
             self.report_violation("S8", what);
         }
@@ -259,8 +264,8 @@ impl Sim {
         // Excused: with `two_node`, a host that was cut off relies on an old answer from the other one, which has
         // continued alone since.
         let is_cut_off = self.shape.two_node && !self.hosts.get(&owner).is_some_and(|host| host.powered);
-        let left = self.runs_for_long(other, change.service) && (owner == to || !there(self, owner) && !is_cut_off);
-        if left && !change.after.owner_is_asked {
+        let left = self.runs_for_long(other, change.service) && (owner == to || !there(self, owner));
+        if left && !change.after.owner_is_asked && !self.excuse(Excuse::PairHasOldAnswer, owner != to && is_cut_off) {
             let what = format!("the migration of {} is closed on node{owner}; it runs on node{other}", change.service);
             self.report_violation("S10", what);
         }
@@ -338,16 +343,18 @@ impl Sim {
             self.facts.requests.values().any(|asked| {
                 asked.answer.is_none() && asked.sent > 0 && asked.request.service() == Some(change.service)
             });
-        // In a two-node split brain, both hosts have the request that was queued before it. The client may have had its
-        // answer from the host whose history was then discarded, while the other host, which cannot know that, still
-        // carries the request out.
-        let asked = asked || change.before.has_queued_request && state.config().is_some_and(|config| config.two_node);
         if !given_up || asked || !died || !able || waits_for_owner || !restarts || accepted {
             return;
         }
         let window = vm.restart_expire_time;
         let recent = change.before.restarts.iter().filter(|at| window.is_zero() || now.since(**at) < window).count();
-        if vm.max_restarts == 0 || recent < vm.max_restarts as usize {
+        // In a two-node split brain, both hosts have the request that was queued before it. The client may have had its
+        // answer from the host whose history was then discarded, while the other host, which cannot know that, still
+        // carries the request out.
+        let is_repeated = change.before.has_queued_request && self.shape.two_node && self.facts.were_apart;
+        if (vm.max_restarts == 0 || recent < vm.max_restarts as usize)
+            && !self.excuse(Excuse::PairRepeatsRequest, is_repeated)
+        {
             let what = format!("{} is given up on node{owner} after {recent} restarts", change.service);
             self.report_violation("S6", what);
         }

@@ -4,6 +4,7 @@
 //! the check for S2 is stricter than "the VM runs nowhere else": it requires that the cluster has *proof* of that
 //! (`GroundTruth::possible_hosts`), so a start that is harmless only by luck fails too.
 
+use crate::checks::excuses::Excuse;
 use crate::shape::domain_of;
 use crate::sim::Sim;
 use crate::world::hypervisor::SimDomain;
@@ -35,7 +36,9 @@ impl Sim {
         // exist before. An administrator may have started that one by hand, while this host had not heard from the
         // other.
         let again = self.shape.two_node && self.facts.died.get(domain_of(service)) == Some(&host);
-        if !again && let Some(other) = elsewhere {
+        if let Some(other) = elsewhere
+            && !self.excuse(Excuse::PairRestartsInPlace, again)
+        {
             self.excuse_forgotten_split(host, other);
             self.report_violation(
                 "S2",
@@ -55,6 +58,7 @@ impl Sim {
     /// lost.
     fn check_work_epoch(&mut self, host: NodeId, service: &ServiceName, epoch: OwnershipEpoch) {
         if self.decides_alone(host) {
+            self.excuse(Excuse::PairHasOwnEpochs, self.facts.epochs.get(service).is_some_and(|newest| epoch < *newest));
             return;
         }
         let newest = self.facts.epochs.entry(service.clone()).or_default();
@@ -116,10 +120,7 @@ impl Sim {
     pub(crate) fn check_stop(&mut self, host: NodeId, service: &ServiceName) {
         self.trace.decided(self.now, "stop", Some(service), Some(host));
         self.trace.note(self.now, host, || format!("begins to stop {service}"));
-        // Excused during a partition or a hang, when this host may not have learned of a freeze request yet.
-        if !self.is_partitioned() {
-            self.check_disabled_and_frozen(host, service, "stopped", false);
-        }
+        self.check_disabled_and_frozen(host, service, "stopped", false);
     }
 
     /// Checks that a disabled service is not started, and that a frozen one is not touched at all (S7).
@@ -129,7 +130,8 @@ impl Sim {
             Some(Request::Service(ServiceRequest::Freeze { .. })) => true,
             _ => false,
         };
-        if forbidden {
+        // A stop is excused during a partition or a hang, when this host may not have learned of the request yet.
+        if forbidden && !self.excuse(Excuse::StopDuringPartition, !starts && self.is_partitioned()) {
             self.report_violation("S7", format!("{service} is {done} on node{host} though it is disabled or frozen"));
         }
     }
@@ -151,7 +153,10 @@ impl Sim {
         // After a clean shutdown, only fabric fencing is excused: a storage switch cannot tell that the host is off, so
         // its port may be closed. A power device would have reported "off", and no fencing would be needed.
         let is_off = self.hosts.get(&victim).is_some_and(|h| h.shut_down_cleanly);
-        if is_off && !self.shape.fabric_fencing && !self.is_to_be_fenced_on_request(victim) {
+        if is_off
+            && !self.is_to_be_fenced_on_request(victim)
+            && !self.excuse(Excuse::PortClosedAfterShutdown, self.shape.fabric_fencing)
+        {
             self.report_violation("S14", format!("node{host} fences node{victim}, which was shut down in order"));
         }
         self.check_fencing_member(host, victim);
@@ -174,7 +179,11 @@ impl Sim {
             .daemon(host)
             .and_then(|daemon| daemon.node.state().node(victim)?.hanging_storage.fencing_decided())
             .is_some();
-        if same && answers && !gives_up && !self.is_to_be_fenced_on_request(victim) {
+        if same
+            && answers
+            && !self.is_to_be_fenced_on_request(victim)
+            && !self.excuse(Excuse::MemberFencedForFault, gives_up)
+        {
             self.report_violation("S11", format!("node{host} fences node{victim}, a member that answers"));
         }
     }

@@ -4,6 +4,7 @@
 //! no fault for 15 s, and is in one ring with a majority of such hosts. The delay excuses a fencing that began for a
 //! real fault, just before that fault cleared.
 
+use crate::checks::excuses::Excuse;
 use crate::sim::{Host, Sim};
 use crate::world::resource_orders::Stage;
 use belay_proto::NodeId;
@@ -69,7 +70,10 @@ impl Sim {
         let fence = Request::Cluster(ClusterRequest::Fence { node: host });
         let mut asked = self.facts.requests.values().filter(|asked| asked.request == fence && asked.answer.is_some());
         let is_too_late = is_disarmed && asked.any(|asked| asked.answered_ms + LEASE_RETURNS_WITHIN_MS > self.now);
-        if self.is_known_as_healthy(host) && !self.is_to_be_fenced_on_request(host) && !is_too_late {
+        if self.is_known_as_healthy(host)
+            && !self.is_to_be_fenced_on_request(host)
+            && !self.excuse(Excuse::DisarmedTooLate, is_too_late)
+        {
             self.report_violation("S11", format!("the watchdog of node{host} resets it, although it is healthy"));
         }
     }

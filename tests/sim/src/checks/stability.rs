@@ -4,6 +4,7 @@
 //! for long enough to get its VMs back. The simulator records these as *late causes*. Each excuses only the services
 //! that it affects, so that needless moves of other services still fail the run.
 
+use crate::checks::excuses::Excuse;
 use crate::shape::{domain_of, service_of};
 use crate::sim::Sim;
 use belay_proto::{NodeId, ServiceName};
@@ -60,7 +61,7 @@ impl Sim {
             }
         }
         let excused = excused(&changes, &self.facts.late_causes, |one, other| self.are_related(one, other));
-        changes.retain(|name, _| resting.contains(name) && !excused.contains(name));
+        changes.retain(|name, _| resting.contains(name) && !self.excuse(Excuse::LateCause, excused.contains(name)));
         if !changes.is_empty() {
             let what = format!(
                 "VMs moved though nothing happened to them: {changes:?}; late causes: {:?}",

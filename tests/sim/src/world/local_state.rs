@@ -5,6 +5,7 @@
 //! had has lost data (S15). Only clusters that keep the definitions of their VMs have local state.
 
 use super::hypervisor::Caller;
+use crate::checks::excuses::Excuse;
 use crate::rng::Rng;
 use crate::shape::service_of;
 use crate::sim::{DaemonEvent, Sim};
@@ -100,7 +101,10 @@ impl Sim {
         *newest = (*newest).max(if is_stored { known.unwrap_or_default() } else { 0 });
         let newest = *newest;
         // Excused: in a partitioned two-node cluster, each host may have had its own history.
-        if tpm < newest && !self.facts.were_apart && !self.local_state.exempt.contains(name) {
+        if tpm < newest
+            && !self.local_state.exempt.contains(name)
+            && !self.excuse(Excuse::PairHasOwnTpm, self.facts.were_apart)
+        {
             self.report_violation("S15", format!("{name} starts on node{host} with TPM {tpm}, and had {newest}"));
         }
         self.keep(host, name, Part::Tpm, Some(tpm));

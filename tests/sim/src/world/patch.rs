@@ -1,6 +1,7 @@
 //! Stands in for `belay-patch.service`, checks that its updates and reboots are safe (S14), and runs a rolling update
 //! at the end of some seeds.
 
+use crate::checks::excuses::Excuse;
 use crate::scenario::rules::{Operation, Outcome};
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::sim::{HostEvent, Sim};
@@ -128,7 +129,7 @@ impl Sim {
         let options = PatchOptions { hosts: Vec::new(), reboot: true, restart_vms: true, watch: Span::seconds(5) };
         let boots_before = self.boots_without_patch();
         self.ask_with_new_id(host, &ClusterRequest::Patch(options).into());
-        let (ids, mut last, mut since) = (self.ids(), None, self.now);
+        let (ids, mut last, mut since, mut has_killed) = (self.ids(), None, self.now, false);
         if !self.run_for(5000) {
             return false;
         }
@@ -156,20 +157,22 @@ impl Sim {
                     }
                     return self.settle(CONVERGES_WITHIN_MS);
                 }
-                Some(run) if lacks(&run) => return true,
+                Some(run) if self.excuse(Excuse::PatchIsBlocked, lacks(&run)) => return true,
                 // Killing a daemon while another host reboots can cost a host: the reboot's announcement is lost, or a
                 // third host has no majority for longer than its watchdog waits. S11 and L5 judge whether that was
                 // necessary. The update then has to pause for the administrator.
                 Some(run)
                     if run.state == PatchState::Paused
                         && run.detail.contains("was lost")
-                        && self.boots_without_patch() > boots_before =>
+                        && self.boots_without_patch() > boots_before
+                        && self.excuse(Excuse::PatchHasLostHost, has_killed) =>
                 {
-                    return true;
+                    return self.settle(CONVERGES_WITHIN_MS);
                 }
                 _ if step.is_some() && step != last => {
                     (last, since) = (step, self.now);
                     if let Some(victim) = self.rng.maybe_pick(&ids, 30) {
+                        has_killed = true;
                         self.kill_daemon(victim);
                     }
                 }

@@ -9,6 +9,7 @@
 //! view. The replication protocol has to cope with both.
 
 use crate::chaos::lasting::LastingFault;
+use crate::checks::excuses::Excuse;
 use crate::checks::stability::LateCause;
 use crate::requests::is_about_power;
 use crate::sim::{Daemon, DaemonEvent, Host, Sim, SimEvent, WorldEvent};
@@ -503,7 +504,9 @@ impl Sim {
                 let is_from_member = view.is_some_and(|view| view.members.iter().any(|member| member.node == from));
                 if message.since() <= daemon.node.identity().software.newest {
                     Event::RingMessage { from, message }
-                } else if daemon.node.quorate() && (is_from_member || !has_just_resumed) {
+                } else if daemon.node.quorate()
+                    && !self.excuse(Excuse::UnreadableAfterHang, !is_from_member && has_just_resumed)
+                {
                     return self.report_violation("S4", format!("node{host} cannot read {message:?}"));
                 } else {
                     Event::Unreadable { from, reason: "it is newer".into() }

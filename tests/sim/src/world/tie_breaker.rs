@@ -8,7 +8,7 @@ use crate::world::witness::WitnessEvent;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 use belay_proto::witness::service::News;
-use belay_proto::witness::vote::{Call, Place, Record, Records};
+use belay_proto::witness::vote::{Call, Claim, Place, Record, Records};
 use belay_proto::witness::{Fault, Key};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -121,6 +121,18 @@ impl Sim {
             self.trace.fault(self.now, &format!("a write of node{host} lands late: {record:?}"));
             self.sectors(host).insert(sector, (place.key, record));
         }
+    }
+
+    /// The newest claim on the witness or its clone.
+    pub(crate) fn newest_claim(&self) -> Option<Claim> {
+        let mut records = Records::default();
+        self.witness
+            .votes
+            .sectors
+            .iter()
+            .flat_map(BTreeMap::values)
+            .for_each(|(_, record)| records.add(record.clone()));
+        records.claim
     }
 
     /// Does what `belay witness take-over` writes.
