@@ -158,6 +158,7 @@ fn refusals(site: &Site) -> Result<()> {
     ] {
         let said = site.cluster.host("h2")?.run(&format!("printf '%s\\n' {usual} {options} | fence_belay_ceph"))?;
         ensure!(said.code == Some(status) && said.stderr.contains(reason), "{options}: {said:?}");
+        ensure!(said.stdout.contains("Status: OFF") == (status == 2), "{options}: {said:?}");
     }
     site.ceph.admin("ceph osd blocklist range add 10.77.0.12/32")?;
     let unfence = format!("printf '%s\\n' {usual} action=on addresses=10.77.0.12 | fence_belay_ceph");
