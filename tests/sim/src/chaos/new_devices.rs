@@ -24,8 +24,8 @@ impl Sim {
 
     /// Gives the cluster a wrong password for a BMC, for up to 20 minutes. Returns false if that locks the account.
     pub(crate) fn mistype_a_password(&mut self, rng: &mut Rng) -> bool {
-        let Some(host) = rng.pick(&self.ids()).filter(|_| !self.shape.fabric_fencing) else { return true };
-        if !self.newest_protocol.has(FeatureGate::BmcsMayFalter) {
+        let Some(host) = rng.pick(&self.ids()) else { return true };
+        if self.shape.fabric_fencing || !self.newest_protocol.has(FeatureGate::BmcsMayFalter) {
             return true;
         }
         self.bmcs.accounts.entry(host).or_default().has_other_password = true;
