@@ -1,7 +1,7 @@
 //! Keeps the checks of a fence device from locking its account.
 //!
 //! BMCs lock an account after about five failed logins, and then refuse the right password too. Agents do not tell a
-//! wrong password from other errors, so every failure but a timeout counts as a *refusal* here.
+//! wrong password from other errors, so every failure but a timeout or a missing route counts as a *refusal* here.
 //!
 //! A member reports a first refusal at once. As soon as two members have reported one, the others do not log in, and only
 //! the first of the two tries again, in case the device was merely busy. After that, the device is taken to refuse all of

@@ -2,7 +2,7 @@
 //!
 //! They appear in the history next to the fencing decision, so that an administrator can recognise a false alarm. Most
 //! are informational. A response after "off" discredits the method (`checks.rs`), and "on" from a device verifies its
-//! outlet (`new_outlets.rs`) and shows that the host was not off already (`Victim::was_on`).
+//! outlet (`methods/new_outlets.rs`) and shows that the host was not off already (`Victim::was_on`).
 
 use super::super::context::Context;
 use super::super::journal::node_event;

@@ -1,7 +1,7 @@
 //! Which fence methods Belay can rely on, and for what.
 //!
 //! The other files of this directory collect evidence against methods. This one has the single assessment that every
-//! user of a method asks for, so that the status cannot count on a method that an attempt would refuse.
+//! user of a method asks for, so that the status, the plans and the attempts differ only where `rules_out` says so.
 
 pub(crate) mod false_off;
 mod false_proofs;
