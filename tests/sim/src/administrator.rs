@@ -90,7 +90,7 @@ impl Sim {
             && state.protocol() >= Protocol::V0_5
             && matches!(outcome, Some(FenceOutcome::FoundOff { .. }))
             // With `two_node`, what a host has decided alone is lost if the other one's state wins when they meet.
-            // That is a limit of this design: the host that sent the command could remember it outside the state.
+            // Belay could do better: the host that sent the command could remember it outside the state.
             && !self.excuse(Excuse::PairForgotItsOff, self.shape.two_node && self.facts.were_apart)
     }
 

@@ -28,7 +28,7 @@ pub enum Excuse {
     LateCause,
     AnswerExpired,
     UnreadableAfterHang,
-    // The design accepts it.
+    // Belay accepts it.
     PortClosedAfterShutdown,
     MemberFencedForFault,
     NoQuorumLeft,
