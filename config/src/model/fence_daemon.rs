@@ -19,8 +19,17 @@ pub struct FenceDaemon {
     pub watchdog: WatchdogUse,
     /// The minimum time from the last feeding of a watchdog until it resets its host.
     pub watchdog_timeout: Span,
-    /// How long absent hosts get to return after the others have regained their quorum.
+    /// For how long a host keeps feeding its watchdog after it has lost the majority. `None` if the file does not say,
+    /// which has the same effect as 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ride_out: Option<Span>,
+    /// How long a lost host gets to return if it is probably healthy: it still writes its heartbeat, or the others have
+    /// only just regained their quorum.
     pub quorum_grace: Span,
+    /// How long a lost host with VMs gets to return if nothing shows that it is running, or that it is off. `None` if the
+    /// file does not say, which has the same effect as 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_grace: Option<Span>,
     /// Whether a host that only its BMC can fence is reported as unprotected.
     pub bmc_only: BmcOnly,
     /// Whether to accept a fence agent that can report success while the host is still running.

@@ -14,6 +14,9 @@ const SHORTEST_GRACE: Span = Span::seconds(5);
 /// many support at most 63 or 255.
 const WATCHDOG_TIMEOUTS: [Span; 2] = [Span::seconds(5), Span::seconds(60)];
 
+/// The VMs of a host that no fence device can reach stay down for the whole ride-out time.
+const LONGEST_RIDE_OUT: Span = Span::seconds(1800);
+
 /// A fence device needs about this long to switch a host off.
 const SHORTEST_SURVIVOR_DELAY: Span = Span::seconds(2);
 
@@ -44,7 +47,7 @@ pub(super) fn read(element: Option<Xml<'_>>, two_node: bool, findings: &mut Find
     daemon
 }
 
-/// The warning and advice, if any, for the attribute that was just read. Also clamps `watchdog_timeout` to its range.
+/// The warning and advice, if any, for the attribute that was just read. Also clamps the watchdog's times.
 fn check(name: &str, daemon: &mut FenceDaemon, two_node: bool) -> Option<(String, String)> {
     let (default, [shortest, longest]) = (FenceDaemon::default(), WATCHDOG_TIMEOUTS);
     let FenceDaemon { daemon_grace: grace, watchdog_timeout: written, survivor_delay: delay, .. } = *daemon;
@@ -65,6 +68,13 @@ fn check(name: &str, daemon: &mut FenceDaemon, two_node: bool) -> Option<(String
             (
                 format!("a watchdog_timeout of {written} does not work: {} is used", daemon.watchdog_timeout),
                 format!("write a time from {shortest} to {longest}; the default is {}", default.watchdog_timeout),
+            )
+        }
+        "ride_out" if daemon.ride_out > Some(LONGEST_RIDE_OUT) => {
+            let written = daemon.ride_out.replace(LONGEST_RIDE_OUT)?;
+            (
+                format!("a ride_out of {written} is too long: {LONGEST_RIDE_OUT} is used"),
+                "for longer work on the network, run: belay disarm".to_owned(),
             )
         }
         "survivor_delay" if delay < SHORTEST_SURVIVOR_DELAY => (

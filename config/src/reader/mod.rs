@@ -212,6 +212,9 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     };
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));
     witness::review_vote([witness, fence_daemon], &mut cluster, findings);
+    if network::is_fast(totem, cluster.totem) {
+        cluster.fence_daemon.silent_grace = Some(belay_proto::Span::ZERO);
+    }
     cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
     network::check_addresses(&cluster, &node_lists, findings);
     let groups = affinity_groups::AffinityGroups::of(&cluster);

@@ -58,6 +58,12 @@ fn profile(values: &mut Values<'_, '_, '_>) -> Option<u32> {
     PROFILES.iter().find(|(name, _)| *name == profile).map(|(_, token_ms)| *token_ms)
 }
 
+/// Whether the profile `fast` is in effect.
+pub(super) fn is_fast(totem: Option<Xml<'_>>, read: Totem) -> bool {
+    let [(_, fast_ms), ..] = PROFILES;
+    read.token_ms == fast_ms && totem.is_some_and(|it| !it.has_attribute("token"))
+}
+
 /// `qdevice/@host`.
 pub(super) fn qdevice(element: Option<Xml<'_>>, two_node: bool, findings: &mut Findings<'_>) -> Option<String> {
     let element = element?;

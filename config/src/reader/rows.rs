@@ -141,12 +141,12 @@ rows! { const FENCE_DEVICE {
     "agent": Program;
 }}
 
-/// `belay init`, `join` and `fence-device fallback` choose this.
+/// `belay init`, `join`, `witness init` and `fence-device fallback` choose this.
 fn has_fallback(cluster: &Cluster) -> bool {
     cluster.fence_daemon.watchdog == WatchdogUse::Fallback
 }
 
-/// `belay witness init --vote --watchdog` chooses this.
+/// `belay witness init --vote --watchdog` of release 0.4 chose this.
 fn resets_after_tie(cluster: &Cluster) -> bool {
     cluster.fence_daemon.watchdog == WatchdogUse::Always && cluster.witness.vote
 }
@@ -160,10 +160,12 @@ rows! { FenceDaemon {
     /// How long `belayd` may be down or unresponsive on a running host before that host is fenced. The same time applies after
     /// corosync was stopped cleanly. Less than 5 s causes a warning, because a restart of `belayd` can take that long.
     "daemon_grace" new: Duration => daemon_grace = Span::seconds(30);
-    /// How long hosts that are still absent get to rejoin after the others have [regained
-    /// quorum](fencing.md#after-a-network-outage). They are fenced after this time. The VMs of a host that is found to be off
-    /// fail over at once.
+    /// How long a [lost host](fencing.md#a-lost-host-gets-time-to-return) gets to rejoin if it has VMs and still writes its
+    /// heartbeat, or if the others have only just regained quorum. The VMs of a host that is found to be off fail over at once.
     "quorum_grace" new: Duration => quorum_grace = Span::seconds(60);
+    /// How long any other lost host with VMs gets to rejoin, unless it is found to be off. `belay init` writes 10 s. Without
+    /// this setting, and with the `profile` `fast`, such a host is fenced at once.
+    "silent_grace" new inherited: Duration => silent_grace;
     /// Assumes that hosts which have not joined since the cluster formed are off, instead of fencing them. If such a host is in
     /// fact running a VM, that VM can [run twice](split-brain.md).
     "clean_start": Switch(Integer) => clean_start;
@@ -179,6 +181,10 @@ rows! { FenceDaemon {
     /// How long the watchdog may go unfed before it resets its host. A value below 5 s or above 60 s is replaced by that limit.
     /// Belay [raises the timeout](watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.
     "watchdog_timeout" new inherited(has_fallback): Duration => watchdog_timeout = Span::seconds(5);
+    /// For how long a host that has lost the majority [keeps feeding its watchdog](watchdog.md#ride-out-a-network-outage), so
+    /// that a switch can reboot. The others wait that much longer for the watchdog of a lost host. The maximum is 30 minutes,
+    /// and the default is not to wait.
+    "ride_out" new inherited(has_fallback): Duration => ride_out;
     /// Whether Belay warns about hosts whose only fence device is their BMC. A BMC [loses power with its
     /// host](fencing.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
     /// host is not reported as unprotected for that reason.

@@ -104,7 +104,14 @@ fn schema_and_reader_refuse_the_same_values() {
         let mut reading = read_bytes("f", text);
         // Earlier releases ignore these attributes, so the daemon must accept any value. Only commands refuse a wrong
         // one.
-        let lenient = ["fence_daemon quorum_grace=", "vm self_fence=", "witness use=", "witness vote="];
+        let lenient = [
+            "fence_daemon quorum_grace=",
+            "fence_daemon ride_out=",
+            "fence_daemon silent_grace=",
+            "vm self_fence=",
+            "witness use=",
+            "witness vote=",
+        ];
         if lenient.iter().any(|attribute| name.starts_with(attribute)) {
             reading.refuse_new_mistakes(|| Some(full()));
         }
