@@ -331,6 +331,12 @@ rules! {
         /// A host stayed off if its BMC switched late, a member that switched itself off was noticed only in a first
         /// attempt, and a member was drained for a fencing that needs a kernel crash.
         BmcsMayFalter,
+        /// A lost host was fenced or asked to hand over at once, however healthy, and could drop out again and again
+        /// with its VMs.
+        LostHostsGetTime,
+        /// Four or more hosts kept their watchdogs armed although a half could not have won the tie-breaker, a host in
+        /// standby kept its witnesses open, and the directory of the configured witness had an automatic one too.
+        HalvesKeepTheirGuests,
     }
 }
 

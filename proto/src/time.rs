@@ -68,6 +68,12 @@ impl Span {
     pub fn is_zero(self) -> bool {
         self.0 == 0
     }
+
+    /// The same time in whole seconds, for a countdown.
+    #[must_use]
+    pub fn rounded_up(self) -> Self {
+        Self::seconds(self.0.div_ceil(1000))
+    }
 }
 
 impl From<Span> for Duration {

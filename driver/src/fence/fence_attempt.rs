@@ -7,7 +7,7 @@
 //! 1. It chooses the action. `reboot` is replaced by `off`, and the outcome lists the devices that must switch the host
 //!    on again later (see `power_cycle.rs`). If no action is configured, the agent's metadata gives the default.
 //! 2. It queries `status` first if the victim may be off already, or if the device has never been seen to report "on".
-//! 3. It waits until the victim's `quorum_grace` and its head start in a two-node fence race have expired.
+//! 3. It waits until the victim's head start in a two-node fence race has expired.
 //! 4. It runs the agent. The shell checks quorum immediately before that, and the attempt retries while there is none.
 //!
 //! `off` also succeeds if the victim was off already, so its success alone shows neither that the device belongs to the
@@ -19,14 +19,19 @@
 //! its networks, and has left the corosync ring. The engine passes further restrictions in `FenceChecks`.
 //!
 //! If the victim has an armed watchdog, a timer runs from the beginning of the attempt, in parallel with the methods.
-//! When it expires, the victim must have self-fenced, so the attempt succeeds even if every method has failed.
+//! When it expires, the victim must have self-fenced, so the attempt succeeds even if every method has failed. That can
+//! take minutes, so the attempt repeats its round of the methods until then.
 //!
-//! When another member's attempt is slow, this member may get work with `only_ask`. It then switches nothing, and polls
-//! `status` until the devices of a method report "off".
+//! In three cases a round switches nothing, and only looks for a method whose devices report "off":
+//!
+//! * The victim still has time to return.
+//! * The methods have failed once, and the victim writes its heartbeat while its watchdog runs. It may be riding out the
+//!   reboot of a switch, after which its BMC can be back before its corosync is.
+//! * Another member's attempt is slow, and this member helps it (`only_ask`).
 
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::power_cycle;
-use super::progress::{Call, MethodProgress, Stage, Watchdog};
+use super::progress::{Call, MethodProgress, RoundProgress, Stage, Watchdog};
 use super::timeouts::extra_timeout;
 use super::{Purpose, QUORUM_POLL, RunEnd, RunId, Silence};
 use crate::Moment;
@@ -37,14 +42,17 @@ use belay_engine::work::FenceWork;
 use belay_proto::entry::{FenceOutcome, SignOfLife};
 use belay_proto::fence_fault::{DeviceFault, MethodFault};
 use belay_proto::history::Severity;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The timeout for reading an agent's metadata.
 const METADATA_WITHIN: Duration = Duration::from_secs(10);
 /// How long a `status` query without a result may delay the next step, where that step need not wait for it.
 const SHORT_QUERY: Duration = Duration::from_secs(5);
-/// The interval between rounds of `status` queries, for work with `only_ask`.
+/// The pause between two rounds of the methods.
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
+/// The same after an agent has failed, because each failed login brings a BMC closer to locking its account.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The maximum length, in characters, of a failure reason in the replicated history. The errors of eight methods fit.
 pub(super) const REASON_CHARS: usize = 4000;
 
@@ -96,13 +104,14 @@ pub(super) struct FenceAttempt {
     watchdog: Watchdog,
     /// The watchdog timer has expired, but corosync still lists the victim in the ring.
     awaits_ring: bool,
+    /// All methods have failed once, and the watchdog timer is still running.
+    awaits_watchdog: bool,
     /// The methods are tried for the first time since the loss or, with `only_ask`, since this member began to poll.
     is_first_round: bool,
+    /// The devices that have reported "on".
+    seen_on: BTreeSet<String>,
+    round: RoundProgress,
     method: MethodProgress,
-    /// Why the methods before the current one have failed.
-    reasons: Vec<String>,
-    /// The same failures as structured data, without the output of the agents.
-    faults: Vec<MethodFault>,
     stage: Option<Stage>,
 }
 
@@ -116,9 +125,10 @@ impl FenceAttempt {
             may_fence_at: Moment::default(),
             watchdog: Watchdog::NotArmed,
             awaits_ring: false,
+            awaits_watchdog: false,
+            seen_on: BTreeSet::new(),
+            round: RoundProgress::default(),
             method: MethodProgress::default(),
-            reasons: Vec::new(),
-            faults: Vec::new(),
             stage: None,
         }
     }
@@ -127,20 +137,7 @@ impl FenceAttempt {
     fn next_device(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
         loop {
             let Some(method) = self.work.methods.get(self.method.position) else {
-                // No method is left. A member that only polls starts over, since the other member may still succeed.
-                if self.work.only_ask {
-                    self.method = MethodProgress::default();
-                    self.is_first_round = false;
-                    self.reasons.clear();
-                    self.faults.clear();
-                    self.stage = Some(Stage::PollsAgainAt(context.now + ASK_AGAIN_AFTER));
-                    return None;
-                }
-                let reason: String = self.reasons.join("; ").chars().take(REASON_CHARS).collect();
-                if self.watchdog.due().is_some() {
-                    return self.wait_for_watchdog(context, &reason);
-                }
-                return Some(AttemptEnd::Known(FenceOutcome::Failed { reason, faults: self.faults.clone() }));
+                return self.end_round(context);
             };
             if method.devices.is_empty() {
                 self.method_failed("", &DeviceError::None);
@@ -181,8 +178,9 @@ impl FenceAttempt {
             }
             match self.build_call(context) {
                 // A condition (`fence_heuristics_*`) says nothing about the victim's power, so polling skips it.
-                Ok(call) if self.work.only_ask && call.known().effect == FenceEffect::Condition => {
-                    self.method.device += 1
+                Ok(call) if self.only_reads() && call.known().effect == FenceEffect::Condition => {
+                    self.round.has_skipped = true;
+                    self.method.device += 1;
                 }
                 Ok(call) if self.work.only_ask && !call.known().has_status => {
                     self.method_failed("", &DeviceError::Failed("its agent cannot report the power status".into()));
@@ -195,6 +193,42 @@ impl FenceAttempt {
                 Err(error) => self.method_failed(&self.device_label(), &error),
             }
         }
+    }
+
+    /// Whether no device may be switched at present.
+    fn only_reads(&self) -> bool {
+        let FenceWork { only_ask, checks, .. } = &self.work;
+        *only_ask || checks.only_reads || self.awaits_watchdog && checks.still_writes
+    }
+
+    /// No method is left. The attempt fails, unless there is a reason for another round.
+    fn end_round(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
+        if !self.only_reads() {
+            if self.round.has_skipped {
+                return self.begin_round(context);
+            }
+            let reason: String = self.round.reasons.join("; ").chars().take(REASON_CHARS).collect();
+            if self.watchdog.due().is_none() {
+                return Some(AttemptEnd::Known(FenceOutcome::Failed { reason, faults: self.round.faults.clone() }));
+            }
+            self.await_watchdog(context, &reason);
+        }
+        let has_failed = self.round.faults.iter().any(|fault| matches!(fault, MethodFault::Device { .. }));
+        self.is_first_round = false;
+        self.stage = Some(Stage::Pauses(context.now + if has_failed { RETRY_AFTER } else { ASK_AGAIN_AFTER }));
+        self.cancelled.then_some(AttemptEnd::Cancelled)
+    }
+
+    fn begin_round(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
+        (self.round, self.method) = Default::default();
+        self.next_device(context)
+    }
+
+    /// Moves on to the next method, because the current one would have to switch a device.
+    fn skip_method(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
+        self.round.has_skipped = true;
+        self.method = self.method.next();
+        self.next_device(context)
     }
 
     fn is_unverified(&self) -> bool {
@@ -224,16 +258,17 @@ impl FenceAttempt {
         self.fence(context, call)
     }
 
-    fn wait_for_watchdog(&mut self, context: &mut AttemptContext<'_>, reason: &str) -> Option<AttemptEnd> {
-        if !reason.is_empty() {
+    /// From now on, each round is like a new attempt after a failed one.
+    fn await_watchdog(&mut self, context: &mut AttemptContext<'_>, reason: &str) {
+        self.work.may_be_off = false;
+        self.work.checks.was_on |= !self.seen_on.is_empty();
+        if !std::mem::replace(&mut self.awaits_watchdog, true) && !reason.is_empty() {
             let text = format!(
                 "waiting for the watchdog of {} to reset that host, because its fence methods failed: {reason}",
                 self.work.victim_name
             );
             context.log(self.target(), Severity::Error, text);
         }
-        self.stage = Some(Stage::WaitsForWatchdog);
-        None
     }
 
     /// Completes the attempt when the watchdog timer has expired. An agent that is still running is stopped first,
@@ -265,7 +300,7 @@ impl FenceAttempt {
         let arguments = fence_call::arguments(device, fence_device, &self.work.victim_name)?;
         let within = context.settings.time_limit + extra_timeout(device, fence_device);
         let asks_first =
-            (self.work.may_be_off || self.work.only_ask || self.is_unverified()) && fence_device.known().has_status;
+            (self.work.may_be_off || self.only_reads() || self.is_unverified()) && fence_device.known().has_status;
         let agent = fence_device.agent.clone();
         Ok(Call {
             agent,
@@ -319,10 +354,12 @@ impl FenceAttempt {
             self.stage = Some(Stage::QueriesStatus(call, run, context.now));
             return None;
         }
-        // The victim may still rejoin during `quorum_grace`, so its devices must not be switched yet.
-        if self.work.checks.only_reads {
-            self.stage = Some(Stage::Waits(call, context.now + QUORUM_POLL));
-            return None;
+        if self.only_reads() {
+            return self.skip_method(context);
+        }
+        // The wait has ended during this round. The methods and conditions that it has skipped must come first.
+        if self.round.has_skipped {
+            return self.begin_round(context);
         }
         if context.now < self.may_fence_at && !mutant::is(Mutant::NoHeadStart) {
             self.stage = Some(Stage::Waits(call, self.may_fence_at));
@@ -393,7 +430,7 @@ impl FenceAttempt {
     /// * The method is unverified. `off` would succeed at a wrong outlet that is off, and after it a correct outlet
     ///   could never report "on".
     /// * The query took long, as it does at a dead BMC. Agents begin `off` with the same query, so the next method
-    ///   would wait for that timeout twice. No time is lost during `quorum_grace`, after which the device may be back.
+    ///   would wait for that timeout twice.
     fn status_failed(
         &mut self,
         context: &mut AttemptContext<'_>,
@@ -403,8 +440,10 @@ impl FenceAttempt {
     ) -> Option<AttemptEnd> {
         let checks = &self.work.checks;
         let needs_on = self.is_unverified() && !self.method.found_on && call.known().effect != FenceEffect::Condition;
-        let took_long = context.now > since + SHORT_QUERY && !checks.only_reads;
-        if !checks.is_test && (needs_on || took_long) {
+        let took_long = context.now > since + SHORT_QUERY;
+        if self.only_reads() || !checks.is_test && (needs_on || took_long) {
+            // A failure while the device may only be read must not cost it its turn to switch.
+            self.round.has_skipped |= self.only_reads();
             return self.device_failed(context, error);
         }
         self.fence(context, Call { queries_status_first: false, ..call })
@@ -416,14 +455,11 @@ impl FenceAttempt {
         if let Some((used, device)) = self.current_device().zip(self.current_fence_device()) {
             // "On" from a power device is a sign of life. From Ceph's blocklist it only means "not blocklisted", and
             // such a host may well be dead.
-            if !device.is_blocklist() {
-                context.note_sign(self.target(), SignOfLife::PoweredOn { device: device.name.clone() });
-            }
+            let news = (!device.is_blocklist() && !self.seen_on.contains(&device.name)).then(|| device.name.clone());
             // `fence_ipmilan` sleeps for 2 s after "off", in case the BMC reports it too early. If the victim is
             // answering right now and is switched off without delay, the shell can see when it really stops. So skip
             // the sleep to shorten the failover, unless the administrator has configured the timing.
-            let can_see_power_off =
-                *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at && !self.work.checks.only_reads;
+            let can_see_power_off = *how == RunEnd::FoundAnswering && context.now >= self.may_fence_at;
             let has_configured_timing =
                 ["power_wait", "delay"].iter().any(|name| device.parameter(used, name).is_some());
             let stays_off = fence_call::action(&call.arguments) == Some(power_cycle::OFF);
@@ -434,6 +470,10 @@ impl FenceAttempt {
             {
                 call.arguments.push(("power_wait".to_owned(), "0".to_owned()));
                 call.skipped_power_wait = OffStatus::SHORT_WAIT;
+            }
+            if let Some(device) = news {
+                self.seen_on.insert(device.clone());
+                context.note_sign(self.target(), SignOfLife::PoweredOn { device });
             }
         }
         call.queries_status_first = false;
@@ -472,14 +512,14 @@ impl FenceAttempt {
     fn method_failed(&mut self, what: &str, error: &DeviceError) {
         let name = self.current_method().map_or("", |method| method.name.as_str());
         let why = format!("method {name}: {what}{error}");
-        self.faults.push(match (error, self.current_device()) {
+        self.round.faults.push(match (error, self.current_device()) {
             (DeviceError::Agent(_, fault), Some(used)) => {
                 MethodFault::Device { device: used.fence_device.clone(), fault: *fault }
             }
             _ => MethodFault::Unusable { why: why.chars().take(REASON_CHARS).collect() },
         });
-        self.reasons.push(why);
-        self.method = MethodProgress { position: self.method.position + 1, ..MethodProgress::default() };
+        self.round.reasons.push(why);
+        self.method = self.method.next();
     }
 
     fn current_method(&self) -> Option<&Method> {
@@ -544,10 +584,14 @@ impl Attempt for FenceAttempt {
             // Restrictions can only get stricter during an attempt.
             self.work.checks.refused.extend(work.checks.refused.clone());
             self.work.checks.readable.retain(|position| work.checks.readable.contains(position));
+            // The exception is a method that an earlier round has verified, by finding its devices on.
+            self.work.checks.unverified.retain(|position| work.checks.unverified.contains(position));
         }
+        let only_read = self.only_reads();
+        self.work.checks.still_writes = work.checks.still_writes;
         if std::mem::replace(&mut self.work.checks.only_reads, work.checks.only_reads) {
-            // In a two-node cluster, `quorum_grace` expires on both hosts at the same time. A head start that ran
-            // during the grace period would be used up by then, so it starts afresh.
+            // In a two-node cluster, the grace period expires on both hosts at the same time. A head start that ran
+            // during it would be used up by then, so it starts afresh.
             self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         }
         self.work.checks.in_ring = work.checks.in_ring;
@@ -556,6 +600,9 @@ impl Attempt for FenceAttempt {
         self.work.checks.was_on |= self.work.only_ask && work.checks.was_on;
         if self.awaits_ring && !work.checks.in_ring && self.watchdog.due().is_some() {
             return self.watchdog_expired(context);
+        }
+        if only_read && !self.only_reads() && self.stage.take_if(|stage| matches!(stage, Stage::Pauses(_))).is_some() {
+            return self.begin_round(context);
         }
         self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;
         self.next_device(context)
@@ -584,7 +631,7 @@ impl Attempt for FenceAttempt {
 
     fn due(&self) -> Option<Moment> {
         let of_stage = match &self.stage {
-            Some(Stage::Waits(_, until) | Stage::PollsAgainAt(until) | Stage::WaitsForRing(until)) => Some(*until),
+            Some(Stage::Waits(_, until) | Stage::Pauses(until) | Stage::WaitsForRing(until)) => Some(*until),
             _ => None,
         };
         of_stage.into_iter().chain(self.watchdog.due()).min()
@@ -597,7 +644,7 @@ impl Attempt for FenceAttempt {
         match self.stage.take() {
             Some(Stage::Waits(call, _)) => self.fence(context, call),
             Some(Stage::WaitsForMetadata(call)) => self.split_power_cycle(context, call),
-            Some(Stage::PollsAgainAt(_)) => self.next_device(context),
+            Some(Stage::Pauses(_)) => self.begin_round(context),
             Some(Stage::WaitsForRing(_)) => self.fail_as_still_answering(context, "in the ring".to_owned(), |method| {
                 SignOfLife::StayedInRing { method }
             }),

@@ -1,10 +1,22 @@
-//! The progress of a `FenceAttempt`. The fields are grouped by lifetime, per method or per call of a device, so that
-//! replacing one value resets everything that belongs to it.
+//! The progress of a `FenceAttempt`. The fields are grouped by lifetime, per round, per method or per call of a device,
+//! so that replacing one value resets everything that belongs to it.
 
 use super::RunId;
 use crate::Moment;
 use belay_config::model::KnownAgent;
+use belay_proto::fence_fault::MethodFault;
 use std::time::Duration;
+
+/// The current round of all methods.
+#[derive(Debug, Default)]
+pub(super) struct RoundProgress {
+    /// Why the methods before the current one have failed.
+    pub(super) reasons: Vec<String>,
+    /// The same failures as structured data, without the output of the agents.
+    pub(super) faults: Vec<MethodFault>,
+    /// Whether it has left out a method or a device, because nothing could be switched at that time.
+    pub(super) has_skipped: bool,
+}
 
 /// The current method.
 #[derive(Debug, Default)]
@@ -24,6 +36,11 @@ pub(super) struct MethodProgress {
 }
 
 impl MethodProgress {
+    /// The beginning of the next method.
+    pub(super) fn next(&self) -> Self {
+        Self { position: self.position + 1, ..Self::default() }
+    }
+
     /// Advances to the next device. If the current one did only the "off" half of a power cycle, it is recorded for the
     /// "on" half.
     pub(super) fn device_is_done(&mut self, is_power_cycle: bool) {
@@ -60,15 +77,12 @@ pub(super) enum Stage {
     /// Another attempt reads the same agent's metadata.
     WaitsForMetadata(Call),
     ReadsMetadata(Call, RunId),
-    /// The call is delayed until this time, because there is no quorum, or the victim's `quorum_grace` or head start
-    /// has not expired.
+    /// The call is delayed until this time, because there is no quorum, or the victim's head start has not expired.
     Waits(Call, Moment),
     /// The agent is running a `status` query, which was requested at this time.
     QueriesStatus(Call, RunId, Moment),
-    /// This member only polls (`only_ask`), and no method has reported "off" yet. The next round begins at this time.
-    PollsAgainAt(Moment),
-    /// All methods have failed, or there are none, so the attempt waits for the victim to self-fence.
-    WaitsForWatchdog,
+    /// No method has proven the victim down in this round. The next one begins at this time.
+    Pauses(Moment),
     /// The agent is running the fence action.
     Fences(Call, RunId),
     /// The devices report "off", but the victim is still in the ring. The method fails unless it leaves by this time.

@@ -44,7 +44,7 @@ impl State {
                 record.node_state == NodeState::Lost { host_alive: false } && watchdog::reset_within(record).is_none()
             })
             && !self.fencing().is_asked_for(node)
-            && self.fencing().quorum_grace_until(context, membership, node).is_none()
+            && self.fencing().hand_over_waits_until(context, membership, node).is_none()
     }
 
     pub(crate) fn hand_over_obstacle(&self, node: NodeId) -> Option<HandOverObstacle<'_>> {

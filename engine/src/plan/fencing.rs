@@ -48,7 +48,7 @@ fn run(draft: &mut Draft<'_>) {
 
 fn due(state: &State) -> Option<Timestamp> {
     let Overview { context, membership, .. } = state.overview();
-    let grace = state.victims().filter_map(|(id, _)| state.fencing().quorum_grace_until(context, membership, id));
+    let grace = state.victims().filter_map(|(id, _)| state.fencing().grace_until(context, membership, id));
     state.victims().filter_map(|(_, victim)| victim.wake_at(state.time())).chain(grace).min()
 }
 

@@ -4,12 +4,14 @@
 //! deadline of its own: until there is a proof, the alarm about the failed fencing says how far the hand-over has come.
 
 use super::{Plan, never};
+use crate::overview::Overview;
 use crate::plan::Draft;
+use crate::state::State;
 use crate::state::decision::{Cause, Decision, HostOrder};
-use belay_proto::NodeId;
+use belay_proto::{NodeId, Timestamp};
 
 pub(super) const DOUBT: Plan = Plan { run: doubt, due: never };
-pub(super) const ASK: Plan = Plan { run: ask, due: never };
+pub(super) const ASK: Plan = Plan { run: ask, due };
 
 /// A hand-over covers only the services that the host knew. Anything else that waits for the host needs fencing.
 fn doubt(draft: &mut Draft<'_>) {
@@ -30,4 +32,9 @@ fn ask(draft: &mut Draft<'_>) {
     for (node, is_wanted, cause) in changes.collect::<Vec<_>>() {
         draft.decide(Decision::Host(node, HostOrder::HandOver { is_wanted }), Cause::from(cause));
     }
+}
+
+fn due(state: &State) -> Option<Timestamp> {
+    let Overview { context, membership, .. } = state.overview();
+    state.victims().filter_map(|(id, _)| state.fencing().hand_over_waits_until(context, membership, id)).min()
 }

@@ -16,8 +16,10 @@ pub(super) fn alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alar
     let Overview { context, membership, services } = state.overview();
     state.fencing().victims().filter_map(move |(id, victim)| {
         let (record, name) = (membership.get(id)?, context.node_name(id));
-        let has_grace = victim.attempt.is_none() && victim.last_failure.is_none() && !victim.no_method;
-        if !has_grace || context.disarmed.is_some() || !(victim.since + ALARM_AFTER..victim.not_before).contains(&now) {
+        let grace = state.fencing().grace_until(context, membership, id);
+        let waits = (victim.attempt.is_none() || grace.is_some()) && victim.last_failure.is_none() && !victim.no_method;
+        let fenced_at = victim.not_before.max(grace.unwrap_or_default());
+        if !waits || context.disarmed.is_some() || !(victim.since + ALARM_AFTER..fenced_at).contains(&now) {
             return None;
         }
         let daemon = match record.node_state {
@@ -28,7 +30,7 @@ pub(super) fn alarms(state: &State, now: Timestamp) -> impl Iterator<Item = Alar
         let protected = Vec::from_iter(services.on(id).map(|(service, _)| service));
         let unmanaged = record.unmanaged_vms(context).into_iter().map(|vm| clean(&vm.name));
         let guests = Vec::from_iter(protected.iter().map(ToString::to_string).chain(unmanaged));
-        let when = Span::seconds(victim.not_before.since(now).0.div_ceil(1000));
+        let when = fenced_at.since(now).rounded_up();
         let sooner = if record.watchdog.timeout.is_some() { " Its watchdog may reset it sooner." } else { "" };
         let text = format!(
             "{daemon} on {name} has stopped or hangs. Unless it returns, Belay will fence {name} in {when}, which kills {}.{sooner} {PREVENT}",

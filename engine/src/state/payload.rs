@@ -136,6 +136,7 @@ impl State {
         }
 
         self.review_witnesses();
+        self.review_grace();
         self.keep_outgoing_voters(voter_set);
         if self.context.has(FeatureGate::SplitsKeepTheirBeginning) {
             let split_now = self.overview().split_since();

@@ -46,6 +46,7 @@ impl State {
         let first_changed = gone.first().copied().or(joining.first().map(|member| member.node));
         for node in &gone {
             self.member_gone(*node, view.hosts.contains(node));
+            self.grant_grace(*node);
         }
         self.forget_removed_hosts();
         if !resumed {
@@ -56,6 +57,7 @@ impl State {
         }
         for node in self.membership.note_dead_hosts(&mut self.context, &view.hosts) {
             self.fencing.shorten_grace(&self.context, &self.membership, node);
+            self.grant_grace(node);
         }
         for member in &joining {
             self.verify_proof(member);

@@ -18,6 +18,8 @@ const SILENT_WITHIN: Span = Span::seconds(10);
 pub struct FenceChecks {
     /// The victim still has time to return, so the member may read its devices but must not switch them yet.
     pub only_reads: bool,
+    /// The victim may still be writing its heartbeat, and nobody has asked for its fencing. This changes during an attempt.
+    pub still_writes: bool,
     /// The indexes of the methods that have never reported "on". They may be miswired, so finding the victim already
     /// off proves nothing.
     pub unverified: BTreeSet<usize>,
@@ -59,7 +61,10 @@ impl State {
             is_test: in_ring && fencing.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
             was_on: victim.was_on,
             is_late_off: fencing.is_lost_to_late_off(id),
-            only_reads: fencing.quorum_grace_until(context, membership, id).is_some(),
+            only_reads: fencing.grace_until(context, membership, id).is_some(),
+            still_writes: context.witness_objects(membership, id)
+                && !fencing.is_asked_for(id)
+                && !fencing.is_awaited_by_lock_manager(id),
             unverified: methods
                 .iter()
                 .enumerate()

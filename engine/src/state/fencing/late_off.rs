@@ -17,7 +17,7 @@ impl Fencing {
         let head_start_ends = victim.attempt.as_ref().and_then(|attempt| Some(attempt.since + attempt.head_start?));
         let may_have_switched = self.attempts(node) >= victim.first_attempt
             && head_start_ends.is_none_or(|at| at <= context.time)
-            && self.quorum_grace_until(context, membership, node).is_none();
+            && self.grace_until(context, membership, node).is_none();
         if may_have_switched && context.has(FeatureGate::BmcsMayFalter) {
             self.late_offs.insert(node, context.time + CARRIED_OUT_WITHIN);
         }

@@ -3,8 +3,8 @@
 //! A host that stops responding may only be partitioned from the others, with its VMs still writing to shared storage.
 //! Recovery therefore takes these steps:
 //!
-//! 1. If anything is waiting for the lost host, the host becomes a [`Victim`] (`lost_hosts.rs`). It is given a delay in
-//!    which to return, which cancels the fencing.
+//! 1. If anything is waiting for the lost host, the host becomes a [`Victim`] (`lost_hosts.rs`). It is given time to
+//!    return (`grace.rs`), which cancels the fencing.
 //! 2. One member makes an attempt: it tries the victim's fence methods in order, and also waits for the victim's
 //!    watchdog if that is armed. If the attempt fails or the member leaves, another attempt follows, with the members
 //!    taking turns (`plan/fencing.rs`). There is no limit on attempts, and other hosts' services are not held up.
@@ -28,6 +28,7 @@ pub(crate) mod awaited;
 pub(crate) mod blocklist;
 pub(crate) mod checks;
 pub(crate) mod faults;
+pub mod grace;
 pub mod hand_over;
 mod late_off;
 mod lost_hosts;
@@ -112,19 +113,6 @@ impl Fencing {
         self.victims.get(&node)
     }
 
-    /// The end of a victim's `quorum_grace`, until which members only query its fence devices and do not power it off.
-    ///
-    /// The attempt still begins on time, so that failover is not delayed if the host is already off or self-fences. A
-    /// request to fence the host overrides the grace period.
-    pub(crate) fn quorum_grace_until(
-        &self,
-        context: &Context,
-        membership: &Membership,
-        node: NodeId,
-    ) -> Option<Timestamp> {
-        membership.get(node)?.quorum_grace.filter(|until| *until > context.time && !self.is_asked_for(node))
-    }
-
     /// The highest attempt number used for a host so far.
     pub(crate) fn attempts(&self, node: NodeId) -> u32 {
         self.attempts.get(&node).copied().unwrap_or(0)
@@ -205,11 +193,7 @@ impl Fencing {
             _ if record.announced.is_some() => "it left with its VMs running",
             _ => "it disappeared without announcing that it leaves",
         };
-        let when = match self.quorum_grace_until(context, membership, node).map(|until| until.since(context.time)) {
-            Some(grace) if grace > delay => format!("in {grace}, unless it comes back or is found off"),
-            _ if delay.is_zero() => "now".to_owned(),
-            _ => format!("in {delay}, unless it comes back"),
-        };
+        let when = self.describe_wait(context, membership, node, delay);
         let text = format!("{name} is to be fenced {when}: {why}");
         let id = context.note(node_event(EventName::FencingDecided, node, text), record.last_event);
         let first_attempt = self.attempts(node).saturating_add(1);
@@ -301,22 +285,21 @@ impl Fencing {
         cause: Option<EventId>,
     ) -> Option<FencedProof> {
         let number = self.next_attempt(node);
-        let grace = self.quorum_grace_until(context, membership, node).map(|until| until.since(context.time));
+        let grace = self.grace_until(context, membership, node);
+        let follows_outage = membership.get(node).is_some_and(|record| record.quorum_grace == grace);
         let victim = self.victims.get_mut(&node)?;
         let (name, by_name) = (context.node_name(node), context.node_name(by));
         let waits = head_start.map_or_else(String::new, |delay| {
             format!(", in {delay} unless {name} is off: if the hosts have lost each other, {name} is to survive")
         });
-        let attempt = format!(
-            "{by_name} fences {name} (attempt {}): {}",
-            victim.nth(number),
-            describe_methods(context, membership, node)
-        );
-        let text = match grace {
-            Some(grace) => format!(
-                "the quorum has just returned, so {name} has {grace} to rejoin unless it is off; then {attempt}"
+        let methods = format!("(attempt {}): {}", victim.nth(number), describe_methods(context, membership, node));
+        let text = match grace.map(|until| until.since(context.time)) {
+            Some(grace) if follows_outage => format!(
+                "the quorum has just returned, so {name} has {grace} to rejoin unless it is off; then {by_name} fences \
+                 {name} {methods}"
             ),
-            None => attempt + &waits,
+            Some(_) => format!("unless {name} is off or rejoins in time, {by_name} fences {name} {methods}{waits}"),
+            None => format!("{by_name} fences {name} {methods}{waits}"),
         };
         let id = context.note(node_event(EventName::FencingAttempted, node, text), cause);
         victim.no_method = false;
@@ -475,18 +458,23 @@ impl Fencing {
             return Some("no fence method".to_owned());
         }
         let failed = format!("fencing failed {}", faults::times(victim.failures));
+        let (name, left) = (context.node_name(node), |until: Timestamp| until.since(now).rounded_up());
+        // An explicit delay can outlast the grace period, and a watchdog can end it.
+        let reset_at = victim.attempt.as_ref().and_then(|attempt| attempt.reset_at);
+        let grace = self.grace_until(context, membership, node);
+        let grace = grace.filter(|until| *until > victim.not_before && reset_at.is_none_or(|at| at > *until));
+        let may_be_off = NoSignOfLife::of(context, membership, node, Claim::Off).is_some();
+        let confirm = if may_be_off { format!("; if it is off, run: belay ack-fence {name}") } else { String::new() };
         Some(match (&victim.attempt, &victim.last_failure) {
             _ if victim.held.is_some() => "reported as off, but that counts only once its heartbeat stops".to_owned(),
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
-            _ if self.quorum_grace_until(context, membership, node).is_some() => format!(
-                "has {} to rejoin after quorum was regained; to fence it now, run: belay fence {}",
-                context.cluster()?.fence_daemon.quorum_grace,
-                context.node_name(node)
-            ),
+            _ if grace.is_some() => {
+                format!("has {} to rejoin; to fence it now, run: belay fence {name}", left(grace.unwrap_or(now)))
+            }
             (Some(Attempt { reset_at: Some(at), by, .. }), _) => format!(
-                "being fenced by {}; its own watchdog resets it in {} at the latest",
+                "being fenced by {}; its own watchdog resets it in {} at the latest{confirm}",
                 context.node_name(*by),
-                at.since(now)
+                left(*at)
             ),
             (Some(attempt), None) => format!("being fenced by {}", context.node_name(attempt.by)),
             (Some(attempt), Some(_)) => format!("{failed}, {} is retrying", context.node_name(attempt.by)),

@@ -3,6 +3,7 @@
 use super::{Membership, NodeRecord, NodeState};
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
+use crate::state::fencing::grace::Grace;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
@@ -49,7 +50,7 @@ impl Membership {
         record.software = Some(member.software.clone());
         record.node_state = NodeState::Online;
         record.keeps_addresses &= same_boot;
-        (record.announced, record.quorum_grace) = (None, None);
+        (record.announced, record.quorum_grace, record.grace) = (None, None, None);
         record.since = context.time;
         // In a two-node cluster, the host may have continued alone with entries that it never stored, so the state
         // cannot be trusted to know what it runs.
@@ -185,6 +186,10 @@ impl Membership {
         for record in self.nodes.values_mut().filter(|record| matches!(record.node_state, NodeState::Lost { .. })) {
             record.quorum_grace.get_or_insert(context.time + config.fence_daemon.quorum_grace);
         }
+    }
+
+    pub(in crate::state) fn set_grace(&mut self, node: NodeId, grace: Grace) {
+        self.nodes.entry(node).and_modify(|record| record.grace = Some(grace));
     }
 
     /// A victim is still absent in the first view after all daemons were down. Any decision to fence it for a fault is

@@ -8,6 +8,7 @@ use super::storage::Storage;
 use crate::mutant::{self, Mutant};
 use crate::state::checks::HostCheck;
 use crate::state::delays::DelaysByDay;
+use crate::state::fencing::grace::Grace;
 use crate::state::fencing::proof::FencedProof;
 use crate::state::fencing::protection::DeviceReport;
 use crate::state::fencing::watchdog::Watchdog;
@@ -42,6 +43,9 @@ pub struct NodeRecord {
     /// absence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum_grace: Option<Timestamp>,
+    /// It has left the ring with VMs, and gets time to return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Grace>,
     /// When this daemon incarnation first announced that the host is shutting down. The deadline counts from here,
     /// because systemd's timeout keeps running even if the host is partitioned in between.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -409,6 +413,7 @@ belay_proto::since! {
         V0_3: health, shutdown_began, unmanaged, spared_until;
         V0_4: quorum_grace,
             past_fencing, addresses, lacks_resource_agent, shutdown_extension;
+        V0_5: grace;
     }
     struct HostMode { FIRST: current, reason, event, drain; }
     struct PastFencing { V0_4: only_cut_off, switched_off_by, watchdog_failed, only_by_fallback; }

@@ -41,7 +41,7 @@ pub(super) fn switch_reboot(site: &Site) -> Result<()> {
         sleep(Duration::from_secs(3));
         host.heal_link()?;
     }
-    says(first, "belay status", "to rejoin after quorum was regained")?;
+    says(first, "belay status", "to rejoin; to fence it now")?;
     // Longer than `post_join_delay` and a fencing together.
     sleep(Duration::from_secs(20));
     slowest.heal_link()

@@ -1,0 +1,149 @@
+//! The time that a lost host gets to return, before it is powered off or asked to hand its services over (L5).
+//!
+//! Short outages of the network are far more common than hosts that hang, and fencing kills working guests. So the more
+//! likely a host is to be healthy, the longer Belay waits:
+//!
+//! | the lost host | gets |
+//! |---|---|
+//! | was still absent when the others regained quorum | `quorum_grace` from then |
+//! | has VMs, and still writes its heartbeat | `quorum_grace` from its loss |
+//! | has VMs, and is silent | `silent_grace` from its loss |
+//!
+//! The attempt to fence it begins on time nevertheless, and only reads its devices until the grace period ends. So a host
+//! that is off fails over at once, and the wait for a watchdog runs at the same time.
+
+use super::{Context, Fencing, Membership};
+use crate::state::State;
+use crate::state::membership::record::{NodeRecord, NodeState};
+use belay_config::Cluster;
+use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The members have read the heartbeat of a dead host this long after its loss.
+const READ_WITHIN: Span = Span::seconds(1);
+
+/// The grace period of a host that has left the ring with VMs. It is granted once per absence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grace {
+    lost: Timestamp,
+    /// This follows the heartbeat until it has passed, and then stays, because a device may have been switched since.
+    until: Timestamp,
+}
+
+impl Grace {
+    /// When the grace period ends if the host keeps writing its heartbeat.
+    fn longest(self, config: &Cluster) -> Timestamp {
+        self.end_from(config, self.lost + config.fence_daemon.quorum_grace)
+    }
+
+    /// The first possible end that is not before `earliest`.
+    ///
+    /// With `two_node`, each host judges the other's heartbeat by itself, so their grace periods can differ. If that
+    /// difference were as long as the survivor's head start, both would be powered off. So their periods end only at
+    /// intervals of twice that head start.
+    fn end_from(self, config: &Cluster, earliest: Timestamp) -> Timestamp {
+        let shortest = self.lost + config.fence_daemon.silent_grace.unwrap_or_default();
+        let (later, interval) = (earliest.since(shortest), config.fence_daemon.survivor_delay.0.saturating_mul(2));
+        if config.two_node && later > READ_WITHIN && interval > 0 {
+            shortest + Span(later.0.div_ceil(interval).saturating_mul(interval))
+        } else {
+            shortest + later
+        }
+    }
+}
+
+impl Fencing {
+    /// The end of a victim's grace period, if that is in the future. A request to fence the host ends it.
+    pub(crate) fn grace_until(&self, context: &Context, membership: &Membership, node: NodeId) -> Option<Timestamp> {
+        let record = membership.get(node)?;
+        let until = record.quorum_grace.max(self.grace_for_vms(record, node).map(|grace| grace.until));
+        until.filter(|until| *until > context.time && !self.is_asked_for(node))
+    }
+
+    /// Until when a victim that writes its heartbeat is not asked to hand over, if that is in the future. A pause of the
+    /// heartbeat does not shorten this, because only a host that writes again can hand over.
+    pub(crate) fn hand_over_waits_until(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        node: NodeId,
+    ) -> Option<Timestamp> {
+        let longest = self.grace_for_vms(membership.get(node)?, node).zip(context.cluster());
+        let longest = longest.map(|(grace, config)| grace.longest(config)).filter(|until| *until > context.time);
+        longest.max(self.grace_until(context, membership, node))
+    }
+
+    /// A lock manager blocks the file systems of all hosts until the lost one is fenced, so it cannot wait.
+    fn grace_for_vms(&self, record: &NodeRecord, node: NodeId) -> Option<Grace> {
+        if self.is_awaited_by_lock_manager(node) { None } else { record.grace }
+    }
+
+    /// When a host that has just become a victim will be fenced, as in "is to be fenced now". `delay` is the time until
+    /// the first attempt.
+    pub(super) fn describe_wait(
+        &self,
+        context: &Context,
+        membership: &Membership,
+        node: NodeId,
+        delay: Span,
+    ) -> String {
+        let left = |until: Timestamp| until.since(context.time).max(delay);
+        let Some(longest) = self.grace_until(context, membership, node).map(left).filter(|grace| *grace > delay) else {
+            return if delay.is_zero() { "now".to_owned() } else { format!("in {delay}, unless it comes back") };
+        };
+        let if_silent = membership.get(node).zip(context.cluster()).and_then(|(record, config)| {
+            let until = self.grace_for_vms(record, node)?.end_from(config, context.time);
+            Some(left(until.max(record.quorum_grace.unwrap_or_default())))
+        });
+        match if_silent.filter(|shortest| *shortest < longest) {
+            None => format!("in {longest}, unless it comes back or is found off"),
+            Some(Span::ZERO) => format!("now, or in {longest} if it still writes to the storage"),
+            Some(shortest) => {
+                format!(
+                    "in {shortest}, or in {longest} if it still writes to the storage, unless it comes back or is found off"
+                )
+            }
+        }
+    }
+}
+
+impl State {
+    /// Grants the grace period to a host that has just left the ring, if it has VMs. Services restart cheaply.
+    pub(in crate::state) fn grant_grace(&mut self, node: NodeId) {
+        let Self { context, membership, fencing, services, .. } = self;
+        let Some(record) = membership.get(node) else { return };
+        let has_vms = services.on(node).any(|(name, it)| !name.is_resource_group() && it.may_have_copy_on(node))
+            || !record.unmanaged.domains.is_empty();
+        // An attempt that has begun while the host was in the ring may be the reason why it has left.
+        let is_being_fenced = fencing.victim(node).is_some_and(|victim| fencing.attempts(node) >= victim.first_attempt);
+        if context.has(FeatureGate::LostHostsGetTime)
+            && record.node_state == (NodeState::Lost { host_alive: false })
+            && record.grace.is_none()
+            && has_vms
+            && !is_being_fenced
+        {
+            let grace = Grace { lost: context.time, until: context.time };
+            membership.set_grace(node, follow_heartbeat(grace, context, membership, node));
+        }
+    }
+
+    /// Adapts the grace periods that are still running to the latest readings of the heartbeats.
+    pub(in crate::state) fn review_grace(&mut self) {
+        let Self { context, membership, .. } = self;
+        let running =
+            membership.iter().filter_map(|(id, it)| Some((id, it.grace.filter(|it| it.until > context.time)?)));
+        for (node, grace) in Vec::from_iter(running) {
+            membership.set_grace(node, follow_heartbeat(grace, context, membership, node));
+        }
+    }
+}
+
+fn follow_heartbeat(grace: Grace, context: &Context, membership: &Membership, node: NodeId) -> Grace {
+    let Some(config) = context.cluster() else { return grace };
+    let may_write = context.witness_objects(membership, node);
+    Grace { until: if may_write { grace.longest(config) } else { grace.end_from(config, context.time) }, ..grace }
+}
+
+belay_proto::since! {
+    struct Grace { V0_5: lost, until; }
+}
