@@ -102,7 +102,7 @@ impl<'a> Overview<'a> {
     pub(crate) fn concerns(self, subject: &Subject, name: &ServiceName) -> bool {
         match subject {
             Subject::Network { network, .. } => self.networks_with_group(name).contains(network),
-            Subject::Hardware(_) | Subject::Crashes => true,
+            Subject::Hardware(_) | Subject::Crashes | Subject::Dropouts => true,
         }
     }
 

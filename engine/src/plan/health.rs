@@ -36,11 +36,14 @@ fn run(draft: &mut Draft<'_>) {
 
 fn due(state: &State) -> Option<Timestamp> {
     let of_host = |health: &Health| {
-        let is_avoided = health.problems.iter().any(|problem| problem.subject == Subject::Crashes);
-        let avoided_until = if is_avoided { health.avoided_for_crashes().map(|(.., until)| until) } else { None };
-        health.due().into_iter().chain(avoided_until)
+        let ends = health.problems.iter().filter_map(|problem| match problem.subject {
+            Subject::Crashes => health.avoided_for_crashes().map(|(.., until)| until),
+            Subject::Dropouts => health.drained_for_dropouts_until(),
+            Subject::Network { .. } | Subject::Hardware(_) => None,
+        });
+        ends.chain(health.due()).min()
     };
-    state.overview().membership.iter().flat_map(|(_, record)| of_host(&record.health)).min()
+    state.overview().membership.iter().filter_map(|(_, record)| of_host(&record.health)).min()
 }
 
 fn changes(overview: Overview<'_>, id: NodeId, record: &NodeRecord) -> Vec<HealthChange> {
@@ -72,7 +75,7 @@ fn would_report(overview: Overview<'_>, record: &NodeRecord, subject: &Subject) 
                 && record.health.sees(network).is_some_and(|it| *probe == Probe::Uplink || has_listened(it))
         }
         Subject::Hardware(_) => record.health.awaited_until.is_none(),
-        Subject::Network { .. } | Subject::Crashes => true,
+        Subject::Network { .. } | Subject::Crashes | Subject::Dropouts => true,
     }
 }
 
@@ -84,6 +87,9 @@ fn problems(overview: Overview<'_>, id: NodeId, record: &NodeRecord) -> BTreeMap
     if let Some((count, span, _)) = health.avoided_for_crashes().filter(|(.., until)| *until > overview.context.time) {
         let text = format!("{} has crashed {count} times within a day, and gets no VMs back for {span}", name());
         add(Subject::Crashes, Level::Avoid, text);
+    }
+    if health.drained_for_dropouts_until().is_some_and(|until| until > overview.context.time) {
+        add(Subject::Dropouts, Level::Leave, format!("{} keeps dropping out of the cluster network", name()));
     }
     for symptom in health.report.symptoms.iter().filter(|symptom| symptom.level > Level::Alarm) {
         let by =

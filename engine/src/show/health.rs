@@ -59,6 +59,7 @@ fn of_problem(overview: Overview<'_>, id: NodeId, problem: &Problem) -> Alarm {
     let kind = match problem.subject {
         Subject::Network { .. } => AlarmKind::HostNetwork,
         Subject::Hardware(_) => AlarmKind::HostHardware,
+        Subject::Dropouts => AlarmKind::HostUnstable,
         Subject::Crashes => {
             let advice = format!(
                 "to keep VMs off the host, run: belay standby {host}; after its repair, run: belay node trust {host}"

@@ -263,7 +263,7 @@ Host {
     HostHardware "host-hardware" "A host has a memory or hardware problem" ["belay maintenance HOST"]
         "The alarm names the problem. [Depending on its severity](host-health.md), Belay only reports it, avoids the host when it \
          places VMs, or migrates the host's VMs away. Repair the host. If the finding is wrong, run `belay node trust node2`."
-    HostUnstable "host-unstable" "A host keeps crashing" ["belay standby HOST", "belay node trust HOST"]
+    HostUnstable "host-unstable" "A host keeps crashing or dropping out" ["belay standby HOST", "belay node trust HOST"]
         "The host has crashed at least twice within a day. Its VMs stay, but [for 2 hours, or 24 hours after a further \
          crash](host-health.md#when-vms-migrate-back), Belay places a VM there only if no healthier host can take it. Look for the \
          cause at the end of the previous boot's journal, with `journalctl -b -1 -e`. Put the host into standby until it is \

@@ -1,7 +1,8 @@
-//! Counts host crashes, so that placement can avoid a host that crashes repeatedly.
+//! Counts host crashes and dropouts, so that VMs can avoid a host that has them repeatedly.
 //!
 //! A crash is when a host is lost on its own and without notice, and returns with a new boot id. Fencing on request
-//! does not count, because the host has ceased to be a member before it is powered off.
+//! does not count, because the host has ceased to be a member before it is powered off. A dropout is the same loss of a
+//! host that returns without a reboot. The next one may last too long, and cost its guests their processes.
 
 use super::health::{DAY, Health};
 use super::{Membership, NodeRecord, NodeState};
@@ -12,6 +13,9 @@ use belay_proto::{FeatureGate, NodeId, NodeMode, Span, Timestamp};
 /// Hosts that are lost within this time of each other are assumed to have a common cause, which is not a crash.
 const TOGETHER: Span = Span::seconds(30);
 const AVOIDED_AFTER_SECOND: Span = Span::seconds(2 * 3600);
+/// A host is drained after this many dropouts within [`DROPOUTS_WITHIN`], until it has had none for that long.
+const DROPOUTS_MAX: usize = 3;
+const DROPOUTS_WITHIN: Span = Span::seconds(3600);
 /// How long to wait for a new daemon's health report. It needs 12 s for its networks, and health checks get 30 s.
 const REPORTS_AWAITED: Span = Span::seconds(40);
 
@@ -24,6 +28,20 @@ impl Health {
             _ => DAY,
         };
         Some((self.crashes.len(), span, *self.crashes.last()? + span))
+    }
+
+    /// For a host that keeps dropping out: until when its VMs should be elsewhere.
+    pub(crate) fn drained_for_dropouts_until(&self) -> Option<Timestamp> {
+        if self.dropouts.len() < DROPOUTS_MAX { None } else { Some(*self.dropouts.last()? + DROPOUTS_WITHIN) }
+    }
+
+    fn note_dropout(&mut self, now: Timestamp) {
+        if self.drained_for_dropouts_until().is_some_and(|until| until > now) {
+            self.dropouts.remove(0);
+        } else {
+            self.dropouts.retain(|at| now.since(*at) < DROPOUTS_WITHIN);
+        }
+        self.dropouts.push(now);
     }
 }
 
@@ -50,9 +68,13 @@ impl Membership {
             let is_new_boot = has_booted(id, record);
             let health = &mut record.health;
             health.lost_at.take_if(|at| !resumed || together && now.since(*at) < TOGETHER);
-            if member(id).is_some() && health.lost_at.take().is_some() && is_new_boot {
+            let is_back = member(id).is_some() && health.lost_at.take().is_some();
+            if is_back && is_new_boot {
                 health.crashes.retain(|at| now.since(*at) < DAY);
                 health.crashes.push(now);
+            } else if is_back && record.quorum_grace.is_none() && context.has(FeatureGate::LostHostsGetTime) {
+                // With `quorum_grace`, the host was merely the last one to return from an outage of the whole network.
+                health.note_dropout(now);
             }
             if is_new_boot {
                 health.report = Default::default();

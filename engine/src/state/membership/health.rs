@@ -52,6 +52,9 @@ pub struct Health {
     pub(super) lost_at: Option<Timestamp>,
     /// When it returned from each crash, within a day of the last one.
     pub(super) crashes: Vec<Timestamp>,
+    /// When it returned from its last few dropouts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) dropouts: Vec<Timestamp>,
     /// The latest event in which a problem cleared.
     pub(crate) better_since: Option<EventId>,
 }
@@ -70,6 +73,7 @@ pub(crate) enum Subject {
     Network { network: Network, probe: Probe },
     Hardware(Source),
     Crashes,
+    Dropouts,
 }
 
 /// Something that makes a host worse than others.
@@ -127,6 +131,7 @@ impl Subject {
             Self::Hardware(Source::Program(name)) => format!("the check {name}"),
             Self::Hardware(_) => "the memory".to_owned(),
             Self::Crashes => "the system".to_owned(),
+            Self::Dropouts => "the cluster network".to_owned(),
         })
     }
 }
@@ -306,9 +311,9 @@ impl Membership {
     pub(in crate::state) fn trust(&mut self, context: &mut Context, node: NodeId, by: &str) -> Option<String> {
         let (health, name) = (&mut self.nodes.get_mut(&node)?.health, context.node_name(node));
         let had_any = health.problems().next().is_some() || health.recoveries().next().is_some();
-        (health.recoveries, health.crashes, health.lost_at) = (Vec::new(), Vec::new(), None);
+        (health.recoveries, health.crashes, health.dropouts, health.lost_at) = Default::default();
         health.problems.iter_mut().for_each(|problem| problem.trusted = true);
-        let lasting = health.problems.iter().filter(|problem| problem.subject != Subject::Crashes);
+        let lasting = health.problems.iter().filter(|it| !matches!(it.subject, Subject::Crashes | Subject::Dropouts));
         let ignored: String =
             lasting.flat_map(|problem| ["; still so, and now without an alarm: ", &problem.text]).collect();
         if !had_any {
@@ -328,9 +333,9 @@ pub(in crate::state) fn note_tap(context: &mut Context, node: NodeId, Tap { doma
 }
 
 belay_proto::since! {
-    struct Health { V0_3: report, worked, awaited_until, problems, recoveries, lost_at, crashes, better_since; }
+    struct Health { V0_3: report, worked, awaited_until, problems, recoveries, lost_at, crashes, better_since; V0_5: dropouts; }
     enum Probe { V0_3: Uplink, Beacons, Gateway; }
-    enum Subject { V0_3: Network { network, probe }, Hardware(source), Crashes; }
+    enum Subject { V0_3: Network { network, probe }, Hardware(source), Crashes; V0_5: Dropouts; }
     struct Problem { V0_3: subject, level, text, since, confirmed, trusted; }
     struct Recovery { V0_3: subject, stage, ended, relapses; }
     enum Stage { V0_3: Fresh, Steady, Over; }
