@@ -255,6 +255,10 @@ mutants! {
     FencingGoesOn,
     /// A host feeds its watchdog although no majority counts on it.
     FedWithoutProof,
+    /// A host rides an outage out for as long as the configuration says, whatever time it has reported.
+    ConfiguredRideOutCounts,
+    /// A daemon that starts during an outage rides it out from then on.
+    RideOutNeedsNoEcho,
     /// A lost host counts as reset before its watchdog must have fired.
     ResetTooEarly,
     /// A host that is fenced on request counts as down as soon as a device says so, although it still answers.

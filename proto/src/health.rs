@@ -69,6 +69,22 @@ pub struct Watchlist {
     pub may_be_fenced: bool,
     /// libvirt does not answer, and the cluster wants to know whether its unit is running at all.
     pub libvirt_is_silent: bool,
+    /// This host's name or address on each of corosync's links. Empty unless the cluster needs their [`Carrier`].
+    pub corosync_links: Vec<String>,
+}
+
+/// Whether a host's network ports have a link at this very moment. Later variants are worse.
+///
+/// Unlike a [`HealthReport`], this is not debounced and never leaves the host.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Carrier {
+    /// No loss is known.
+    #[default]
+    Present,
+    /// All of corosync's links have lost it.
+    LostForCorosync,
+    /// A network of guests has lost it.
+    LostForGuests,
 }
 
 /// The complete current findings of a host. It has no continuously changing values, because each change becomes an

@@ -17,7 +17,7 @@ use crate::settings::Settings;
 use belay_proto::NodeId;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::EntryPayload;
-use belay_proto::health::{HealthReport, Level, NetworksByDomain, Source, Symptom, Watchlist};
+use belay_proto::health::{Carrier, HealthReport, Level, NetworksByDomain, Source, Symptom, Watchlist};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -31,6 +31,7 @@ pub(crate) enum SensorUpdate {
     Report(HealthReport),
     Networks(NetworksByDomain),
     Addresses(Addresses),
+    Carrier(Carrier),
 }
 
 /// The main loop's handle to the sensor threads. None of its methods blocks.
@@ -38,6 +39,7 @@ pub(crate) struct Sensors {
     report: watch::Receiver<HealthReport>,
     domains: watch::Receiver<NetworksByDomain>,
     addresses: watch::Receiver<Addresses>,
+    carrier: watch::Receiver<Carrier>,
     orders: watch::Sender<network::Orders>,
     units: units::Units,
     memory: Option<memory::Memory>,
@@ -58,6 +60,7 @@ impl Sensors {
         report.mark_changed();
         let (tell_domains, domains) = watch::channel(NetworksByDomain::new());
         let (tell_addresses, addresses) = watch::channel(Addresses::default());
+        let (tell_carrier, carrier) = watch::channel(Carrier::default());
         let orders = watch::Sender::default();
         let (mut memory, mut may_be_fenced) = (None, None);
         if has_machine_to_itself(settings) {
@@ -66,7 +69,15 @@ impl Sensors {
             programs::watch(folders("health.d"), shared_report.clone());
             may_be_fenced = Some(served_storage::watch(folders("patch.d"), shared_report.clone()));
             let repairs = network::Repairs::start(helpers.join("put-tap-back"), events);
-            network::watch(cluster, node, orders.subscribe(), repairs, tell_domains, shared_report.clone());
+            network::watch(
+                cluster,
+                node,
+                orders.subscribe(),
+                repairs,
+                tell_domains,
+                tell_carrier,
+                shared_report.clone(),
+            );
             spawn("addresses", move || watch_addresses(&tell_addresses));
             // In a container, the kernel's counters describe the whole machine, and not this host.
             if !Path::new("/run/systemd/container").exists() {
@@ -78,6 +89,7 @@ impl Sensors {
             report,
             domains,
             addresses,
+            carrier,
             orders,
             libvirt_is_silent,
             units: units::Units::new(shared_report),
@@ -116,6 +128,7 @@ impl Sensors {
             Ok(()) = self.report.changed() => Some(SensorUpdate::Report(self.report.borrow_and_update().clone())),
             Ok(()) = self.domains.changed() => Some(SensorUpdate::Networks(self.domains.borrow_and_update().clone())),
             Ok(()) = self.addresses.changed() => Some(SensorUpdate::Addresses(self.addresses.borrow_and_update().clone())),
+            Ok(()) = self.carrier.changed() => Some(SensorUpdate::Carrier(*self.carrier.borrow_and_update())),
             else => None,
         }
     }

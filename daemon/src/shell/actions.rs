@@ -76,7 +76,7 @@ impl Shell {
                 }
                 Action::LeaveRing => self.on_ready_to_leave(),
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(asked, timeout),
-                Action::KeepWatchdog { asked, resets_within } => self.watchdog.resume_inherited(asked, resets_within),
+                Action::KeepWatchdog { asked, resets_within } => self.keep_watchdog(asked, resets_within),
                 Action::DisarmWatchdog => self.watchdog.disarm(),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(until_ms),
                 Action::VoteInRing(ring) => self.ring.vote_in(ring),

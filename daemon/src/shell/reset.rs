@@ -96,9 +96,19 @@ impl Shell {
 
     pub(super) fn arm_watchdog(&mut self, asked: Index, configured: Span) {
         self.load_watchdog_driver();
-        if let Some(timeout) = self.required_timeout(configured).and_then(|need| self.watchdog.arm(asked, need)) {
+        let resets_within = self.required_timeout(configured).and_then(|need| self.watchdog.arm(asked, need));
+        self.tell_that_armed(asked, resets_within);
+    }
+
+    pub(super) fn keep_watchdog(&mut self, asked: Index, reported: Span) {
+        let resets_within = self.watchdog.resume_inherited(asked, reported);
+        self.tell_that_armed(asked, resets_within);
+    }
+
+    fn tell_that_armed(&self, asked: Index, resets_within: Option<Span>) {
+        if let Some(resets_within) = resets_within {
             // This fails only if the main loop has exited.
-            drop(self.node_events.send(Event::Report(EntryPayload::Watchdog { asked, timeout })));
+            drop(self.node_events.send(Event::WatchdogIsArmed { asked, resets_within }));
         }
     }
 
@@ -129,7 +139,8 @@ impl Shell {
 
     /// Warns that the watchdog is about to reset this host for lack of a lease, and saves the reason for the next boot.
     pub(super) fn reset_is_near(&mut self) {
-        let Some((since, left)) = self.watchdog.warn() else { return };
+        let Some((unfed, left)) = self.watchdog.warn() else { return };
+        let since = self.node.unacknowledged_for(super::now()).unwrap_or(unfed);
         let reason = format!("no majority of the cluster has acknowledged its heartbeats for {since}");
         let text =
             format!("the watchdog resets this host in {left}, unless the host rejoins the cluster by then: {reason}");

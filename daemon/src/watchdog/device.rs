@@ -105,10 +105,12 @@ impl Device {
         Ok(Times { timeout, resets_within: driver.resets_within(timeout) })
     }
 
-    /// Reads the device's current timeout. A pipe returns `expected`.
-    pub(super) fn timeout(&self, expected: Duration) -> nix::Result<Duration> {
-        let seconds = self.call(get_timeout, i32::try_from(expected.as_secs()).unwrap_or(i32::MAX))?;
-        Ok(Duration::from_secs(seconds.unsigned_abs().into()))
+    /// Reads the device's current timeout, for which an earlier daemon has `reported` this time. A pipe has no timeout, and
+    /// returns that time.
+    pub(super) fn times(&self, reported: Duration) -> nix::Result<Times> {
+        let seconds = self.call(get_timeout, i32::try_from(reported.as_secs()).unwrap_or(i32::MAX))?;
+        let timeout = Duration::from_secs(seconds.unsigned_abs().into());
+        Ok(Times { timeout, resets_within: self.driver()?.resets_within(timeout).min(reported) })
     }
 
     /// Makes an ioctl that takes an `int`, and returns the value that the driver leaves in it. A pipe accepts every

@@ -4,8 +4,8 @@
 //! decides when to arm, feed and disarm the device, and `engine/src/node/tasks/lease.rs` explains why that is safe.
 //! This module has to uphold two assumptions of that argument:
 //!
-//! 1. The device is fed only while this host holds a lease from a majority.
-//! 2. Its timeout is never longer than the one that the other hosts were told.
+//! 1. The device is fed only until the time that the node names, which follows from its lease.
+//! 2. Its timeout is never longer than the one that the node was told.
 //!
 //! # Arming
 //!
@@ -228,18 +228,19 @@ impl Watchdog {
     }
 
     /// Continues with the device as an earlier daemon armed it, without changing the timeout that the other members
-    /// rely on.
+    /// rely on. Returns the longest time from a feeding to the reset. The rest of `reported` is the ride-out time.
     ///
     /// If this daemon has not inherited the device, `outdated` reports the request, so that the cluster makes a new
     /// one.
-    pub(crate) fn resume_inherited(&mut self, asked: Index, resets_within: Span) {
-        let Some((timeout, armed)) =
-            self.armed.as_mut().and_then(|armed| Some((armed.device.timeout(resets_within.into()).ok()?, armed)))
+    pub(crate) fn resume_inherited(&mut self, asked: Index, reported: Span) -> Option<Span> {
+        let Some((times, armed)) =
+            self.armed.as_mut().and_then(|it| Some((it.device.times(reported.into()).ok()?, it)))
         else {
-            return self.not_inherited = Some((asked, 0));
+            self.not_inherited = Some((asked, 0));
+            return None;
         };
-        let times = Times { timeout, resets_within: resets_within.into() };
-        armed.answer = Some(Arming { asked, wanted: timeout, times, ask_again_ms: 0 });
+        armed.answer = Some(Arming { asked, wanted: times.timeout, times, ask_again_ms: 0 });
+        Some(times.resets_within.into())
     }
 
     /// Logs a warning, unless it repeats the previous one.
@@ -294,7 +295,7 @@ impl Watchdog {
         Some(answer.asked)
     }
 
-    /// Feeds the device, unless the lease has expired at `until_ms` on the monotonic clock.
+    /// Feeds the device, unless the monotonic clock has reached `until_ms`.
     ///
     /// Returns `true` if this feeding averts a reset that had been announced, so that the caller can withdraw the
     /// warning.
@@ -304,7 +305,7 @@ impl Watchdog {
             return false;
         }
         let fed = armed.timer.within(until_ms, || armed.device.feed());
-        // Even if the write has failed, this host holds a lease, so no other host is about to start its VMs. They must
+        // Even if the write has failed, this host may still feed, so no other host is about to start its VMs. They must
         // not be killed for an overdue reset.
         armed.renewed = Some(Instant::now());
         match fed {

@@ -49,12 +49,12 @@ fn an_inherited_device_is_fed_before_its_timeout_is_known() {
 fn a_new_daemon_goes_on_with_the_answer_of_the_former_one_or_has_the_question_repeated() {
     let folder = tempfile::tempdir().unwrap();
     let (mut watchdog, mut pipe) = on_pipe(folder.path());
-    watchdog.resume_inherited(Index(1), Span::seconds(5));
+    assert_eq!(watchdog.resume_inherited(Index(1), Span::seconds(5)), None);
     assert_eq!(watchdog.outdated(need(2200)), Some(Index(1)), "it has not inherited the device");
 
     (watchdog, _) = on_pipe(folder.path());
     watchdog.armed = Some(Armed::new(Device::open(&watchdog.path).unwrap(), KillTimer::new().unwrap()));
-    watchdog.resume_inherited(Index(1), Span::seconds(5));
+    assert_eq!(watchdog.resume_inherited(Index(1), Span::seconds(5)), Some(Span::seconds(5)));
     assert_eq!(watchdog.outdated(need(2200)), None);
     assert_eq!(watchdog.arm(Index(1), need(6600)), Some(Span::seconds(5)), "the members rely on that time");
     assert!(written(&mut pipe).is_empty(), "only a proof feeds it");

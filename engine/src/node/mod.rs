@@ -23,7 +23,7 @@ use crate::state::State;
 pub use crate::state::config::FileRefusal;
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::witness::service::News;
-use belay_proto::{Index, Term};
+use belay_proto::{Index, Span, Term};
 pub use limits::too_large;
 use replica::Replica;
 pub use status::Summary;
@@ -133,6 +133,12 @@ impl Node {
                 }
             }
             Event::Health(report) => tasks.health.set_report(replica, step, report),
+            Event::Carrier(carrier) => tasks.health.carrier = carrier,
+            Event::WatchdogIsArmed { asked, resets_within } => {
+                if let Some(what) = tasks.lease.device_is_armed(replica, asked, resets_within) {
+                    replica.report(step, what);
+                }
+            }
             Event::Addresses(addresses) => tasks.health.set_addresses(addresses),
             Event::Networks(networks) => tasks.health.set_networks(networks),
             Event::Witness(news) => {
@@ -167,6 +173,7 @@ impl Node {
         if tasks.request_needs_claim(replica, now) {
             replica.ask_for_claim(step);
         }
+        tasks.preference.note_tie(replica, now);
         replica.contest(step, |replica, half| tasks.claim_delay_ms(replica, half, now));
 
         // The configuration. A host that was removed begins to leave here, before it takes another request.
@@ -217,12 +224,14 @@ impl Node {
             tasks.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
+            tasks.lease.review_ride_out(replica, step);
             tasks.health.compare(replica, step);
             tasks.witness.maintain(replica, step);
             tasks.hypervisor.restart_if_due(replica, step);
             tasks.patch.start_if_due(replica, step);
             tasks.cut_off.restart_if_due(replica, step);
         }
+        tasks.lease.ride_out(replica, step);
         tasks.lease.send_alive(replica, step, tasks.drivers.is_catching_up());
         tasks.ticks.send_if_due(replica, step, &mut tasks.in_flight);
 
@@ -287,6 +296,12 @@ impl Node {
     #[must_use]
     pub fn has_announced(&self) -> bool {
         self.replica.has_announced()
+    }
+
+    /// For how long no majority has acknowledged this host's heartbeats. `None` if none ever has.
+    #[must_use]
+    pub fn unacknowledged_for(&self, now: Now) -> Option<Span> {
+        self.tasks.lease.age(now)
     }
 
     /// The services of the cluster that may still run on this host.

@@ -43,8 +43,12 @@ impl Node {
                 }
             }
             if member.local
-                && let Some(words) =
-                    self.tasks.leaving.describe().or(self.tasks.hand_over.describe().map(str::to_owned))
+                && let Some(words) = self
+                    .tasks
+                    .leaving
+                    .describe()
+                    .or(self.tasks.hand_over.describe().map(str::to_owned))
+                    .or_else(|| self.describe_outage(now))
             {
                 member.detail = words;
             }
@@ -78,6 +82,23 @@ impl Node {
             alarm_details: alarms,
             rights: Rights::Read,
         }
+    }
+
+    /// What this host is waiting for while it has no quorum, and for how long it can.
+    fn describe_outage(&self, now: Now) -> Option<String> {
+        if self.quorate() {
+            return None;
+        }
+        let awaits_carrier =
+            self.replica.half().is_some_and(|half| self.tasks.awaits_carrier(&self.replica, &half, now));
+        let carrier =
+            awaits_carrier.then(|| "its network has no link, so it leaves the witness to the other half".to_owned());
+        let reset = self
+            .tasks
+            .lease
+            .reset_in(now)
+            .map(|left| format!("its watchdog resets it within {left} unless it rejoins"));
+        carrier.into_iter().chain(reset).reduce(|first, second| format!("{first}; {second}"))
     }
 
     /// The same numbers as in [`Node::status`].

@@ -6,7 +6,7 @@ use crate::work::CorosyncWork;
 use belay_proto::control::Verdict;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::{Departure, Entry, EntryPayload, Request};
-use belay_proto::health::{HealthReport, NetworksByDomain, Watchlist};
+use belay_proto::health::{Carrier, HealthReport, NetworksByDomain, Watchlist};
 use belay_proto::history::{HistoryEvent, Severity};
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::witness::service::{News, Order};
@@ -143,6 +143,15 @@ pub enum Event {
     Networks(NetworksByDomain),
     /// The IP addresses of this host have changed.
     Addresses(Addresses),
+    /// Whether this host's network ports have a link has changed.
+    Carrier(Carrier),
+    /// The answer to [`Action::ArmWatchdog`] or [`Action::KeepWatchdog`].
+    WatchdogIsArmed {
+        /// The index of the entry that requested it.
+        asked: Index,
+        /// The longest time from a feeding to the reset.
+        resets_within: Span,
+    },
     /// A message from `belay-witness.service`.
     Witness(News),
     /// The local `cluster.conf` is new or changed, and valid.
@@ -224,7 +233,8 @@ pub enum Action {
     /// Write `corosync.conf`, and report it as [`EntryPayload::CorosyncFile`] if it differs from the last report; then
     /// ask corosync to read it, if this work says so, and report [`EntryPayload::CorosyncRead`].
     MaintainCorosync(CorosyncWork),
-    /// Monitor what this list names from now on, and report [`Event::Health`] and [`Event::Networks`].
+    /// Monitor what this list names from now on, and report [`Event::Health`], [`Event::Networks`] and
+    /// [`Event::Carrier`].
     WatchHealth(Watchlist),
     /// Pass this on to `belay-witness.service`, if that is connected.
     Witness(Order),
@@ -237,7 +247,7 @@ pub enum Action {
         /// The definition.
         text: DefinitionText,
     },
-    /// Arm this host's watchdog with at least this timeout, and report [`EntryPayload::Watchdog`].
+    /// Arm this host's watchdog with at least this timeout, and report [`Event::WatchdogIsArmed`].
     ///
     /// If it is already armed for the same request, only report it. Arming also feeds the watchdog, which is harmless
     /// because no other host relies on it yet.
@@ -247,19 +257,19 @@ pub enum Action {
         /// The minimum timeout.
         timeout: Span,
     },
-    /// The other hosts rely on the watchdog as an earlier run of the daemon armed it. Keep it armed that way, or report
-    /// [`EntryPayload::WatchdogOutdated`].
+    /// The other hosts rely on the watchdog as an earlier run of the daemon armed it. Keep it armed that way and report
+    /// [`Event::WatchdogIsArmed`], or report [`EntryPayload::WatchdogOutdated`].
     KeepWatchdog {
         /// The index of the entry that requested it.
         asked: Index,
-        /// The timeout that the earlier daemon reported.
+        /// The time that the earlier daemon reported, which includes its ride-out time.
         resets_within: Span,
     },
     /// Disarm the watchdog. No other host relies on it any more.
     DisarmWatchdog,
     /// Feed the watchdog now, but not after this time of the monotonic clock.
     FeedWatchdog {
-        /// When the lease expires.
+        /// When the lease and the ride-out time have expired.
         until_ms: u64,
     },
     /// Exit the daemon at once and do not restart it, so that this host is fenced for its hanging storage. Only older

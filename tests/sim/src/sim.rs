@@ -64,13 +64,20 @@ pub(crate) enum DaemonEvent {
     Order,
     Deliver,
     ProposeAgain(Box<RingMessage>),
-    Quorum { ring: RingId, quorate: bool },
+    Quorum {
+        ring: RingId,
+        quorate: bool,
+    },
     Written,
     MarkedIncomplete,
-    Timer { generation: u64 },
+    Timer {
+        generation: u64,
+    },
     Report,
     Config,
     LeavingIsOverdue,
+    /// The watchdog is armed for this request, with this timeout.
+    WatchdogIsArmed(belay_proto::Index, belay_proto::Span),
     VmExecutor(Box<VmExecutorEvent>),
     ResourceExecutor(Box<ResourceExecutorEvent>),
     Fence(Box<FenceExecutorEvent>),
@@ -492,6 +499,9 @@ impl Sim {
                 }
             }
             DaemonEvent::LeavingIsOverdue => self.daemon_left(host),
+            DaemonEvent::WatchdogIsArmed(asked, resets_within) => {
+                self.node_event(host, Event::WatchdogIsArmed { asked, resets_within });
+            }
             DaemonEvent::Written => self.written(host),
             DaemonEvent::MarkedIncomplete => self.node_event(host, Event::MarkedIncomplete),
             DaemonEvent::Timer { generation } => {

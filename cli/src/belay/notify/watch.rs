@@ -312,11 +312,15 @@ fn witnesses_of(began: Timestamp, status: &Status) -> BTreeSet<NodeId> {
 
 /// The current alarms, plus `NoQuorum`, which the status does not list as an alarm.
 fn alarms(status: &Status) -> Vec<Alarm> {
-    let me = status.members.iter().find(|member| member.local).map_or("this host", |member| &member.name);
+    let local = status.members.iter().find(|member| member.local);
+    let me = local.map_or("this host", |member| &member.name);
     let no_quorum = (!status.quorate).then(|| {
         let kinds = Kinds::in_cluster(status).plural();
         let advice = "start the missing hosts, or repair the network between them";
-        AlarmKind::NoQuorum.alarm(format!("{me} has no quorum and starts no {kinds}: {advice}")).on([me])
+        // This says how long the host has left if its watchdog is armed.
+        let detail = local.map(|member| &member.detail).filter(|detail| !detail.is_empty());
+        let detail = detail.map(|detail| format!(" ({detail})")).unwrap_or_default();
+        AlarmKind::NoQuorum.alarm(format!("{me} has no quorum and starts no {kinds}{detail}: {advice}")).on([me])
     });
     no_quorum.into_iter().chain(status.all_alarms()).collect()
 }

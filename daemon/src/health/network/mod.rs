@@ -7,12 +7,13 @@
 //! * ARP requests to its gateway (`gateway`).
 //!
 //! `watched` combines them into a report for each network, and `taps` reattaches tap devices that have dropped out of
-//! their bridge.
+//! their bridge. `carrier` checks the ports under corosync's links.
 //!
 //! A single thread does all this. It wakes when netlink reports a change of a link or route, and for each round of
 //! probes. The cost of a round does not depend on the number of VMs.
 
 mod beacons;
+mod carrier;
 mod gateway;
 mod libvirt;
 mod links;
@@ -25,7 +26,8 @@ mod wire;
 use super::{SharedReport, set_if_changed, spawn};
 use beacons::Signer;
 use belay_proto::NodeId;
-use belay_proto::health::{Network, NetworksByDomain, Watchlist};
+use belay_proto::health::{Carrier, Network, NetworksByDomain, Watchlist};
+use carrier::CorosyncLinks;
 use gateway::Routes;
 use libvirt::Libvirt;
 use links::Links;
@@ -76,7 +78,9 @@ struct Watcher {
     signer: Signer,
     networks: BTreeMap<Network, Watched>,
     taps: Taps,
+    corosync_links: CorosyncLinks,
     domains: watch::Sender<NetworksByDomain>,
+    carrier: watch::Sender<Carrier>,
     shared_report: SharedReport,
 }
 
@@ -86,6 +90,7 @@ pub(super) fn watch(
     orders: watch::Receiver<Orders>,
     repairs: Repairs,
     domains: watch::Sender<NetworksByDomain>,
+    carrier: watch::Sender<Carrier>,
     shared_report: SharedReport,
 ) {
     let watcher = Watcher {
@@ -97,7 +102,9 @@ pub(super) fn watch(
         signer: Signer::new(cluster, node),
         networks: BTreeMap::new(),
         taps: Taps::new(repairs),
+        corosync_links: CorosyncLinks::default(),
         domains,
+        carrier,
         shared_report,
     };
     spawn("networks", move || match subscribe() {
@@ -114,6 +121,7 @@ impl Watcher {
         while let Ok(has_orders) = orders.has_changed() {
             if has_orders {
                 self.orders = orders.borrow_and_update().clone();
+                self.corosync_links.watch(&self.orders.list.corosync_links);
             }
             // `|` does not short-circuit, so both refreshes always run.
             if has_orders | self.libvirt.refresh() | self.refresh_links() {
@@ -135,7 +143,8 @@ impl Watcher {
     /// Rereads the links if they are stale and any network is watched, and returns whether it did. After an error, the
     /// previous links are kept.
     fn refresh_links(&mut self) -> bool {
-        if !self.links_are_stale || self.orders.list.networks.is_empty() {
+        let list = &self.orders.list;
+        if !self.links_are_stale || list.networks.is_empty() && list.corosync_links.is_empty() {
             return false;
         }
         match Links::read() {
@@ -162,6 +171,13 @@ impl Watcher {
             let watched = self.networks.entry(network.clone()).or_insert_with(|| Watched::new(network.clone()));
             watched.review(&self.libvirt.devices(network), *gateway, &self.links, &routes, now);
         }
+        let own = Vec::from_iter(belay_system::address::on_interfaces());
+        let carrier = match self.corosync_links.are_down(&own, &self.links) {
+            _ if self.networks.values().any(Watched::has_no_carrier) => Carrier::LostForGuests,
+            true => Carrier::LostForCorosync,
+            false => Carrier::Present,
+        };
+        self.carrier.send_if_modified(|told| set_if_changed(told, carrier));
     }
 
     fn round(&mut self) {

@@ -90,6 +90,12 @@ impl Watched {
         self.loss = Some((uplink, ongoing_loss.map_or(now + REPORT_LOSS_AFTER, |(_, due)| due)));
     }
 
+    /// Whether the uplink is down at present, even if that is not reported yet.
+    pub(super) fn has_no_carrier(&self) -> bool {
+        let present = self.loss.as_ref().map(|(uplink, _)| uplink).or(self.uplink.as_ref());
+        matches!(present, Some(Uplink::Down { .. }))
+    }
+
     pub(super) fn due(&self) -> Option<Instant> {
         self.loss.as_ref().map(|(_, due)| *due)
     }

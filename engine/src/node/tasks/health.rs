@@ -6,16 +6,18 @@
 
 use crate::life::Phase;
 use crate::node::{Action, Replica, Step};
+use belay_config::{Cluster, corosync};
 use belay_proto::FeatureGate;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::EntryPayload;
-use belay_proto::health::{HealthReport, Network, NetworksByDomain, Uplink, Watchlist};
+use belay_proto::health::{Carrier, HealthReport, Network, NetworksByDomain, Watchlist};
 use belay_proto::tree::Claim;
 use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     report: Option<Arc<HealthReport>>,
+    pub(crate) carrier: Carrier,
     networks: NetworksByDomain,
     addresses: Option<Addresses>,
     watched: Option<Watchlist>,
@@ -30,11 +32,6 @@ impl Health {
         if may_report(replica) {
             self.new_report(replica).into_iter().for_each(|what| replica.send(step, what));
         }
-    }
-
-    /// Whether the link of a guest network is down on this host.
-    pub(super) fn has_dead_uplink(&self) -> bool {
-        self.report.iter().flat_map(|report| &report.networks).any(|it| matches!(it.uplink, Uplink::Down { .. }))
     }
 
     /// Records the networks of the running domains. They are sent with the next heartbeat, so that many starts cause
@@ -119,6 +116,11 @@ fn watchlist(replica: &Replica) -> Watchlist {
             && replica.own_record().is_some_and(|it| it.hypervisor.unresponsive_since().is_some()),
         ..Watchlist::default()
     };
+    if let Some((_, node)) = overview.context.tie_breaker().zip(overview.context.host(me)) {
+        let second =
+            if overview.context.cluster().is_some_and(Cluster::has_two_links) { node.altname.as_deref() } else { None };
+        list.corosync_links = [corosync::address(node)].into_iter().chain(second).map(str::to_owned).collect();
+    }
     // Without quorum, a guest may be running elsewhere by now, so its tap device must not be reconnected here.
     if replica.term_is_open() {
         let here = overview.services.on(me).filter(|(_, it)| it.phase == Phase::Started { owner: me } && !it.frozen);

@@ -20,16 +20,30 @@
 //!
 //! A host arms its watchdog only while it holds a lease. If the hosts are too slow to obtain one, for example after a
 //! power failure, their watchdogs would otherwise reset all of them again and again.
+//!
+//! # The ride-out time
+//!
+//! A host cannot tell a switch that reboots from its own pulled cable. So it may go on feeding for a time R after its
+//! lease has ended, and reports R + W to the others, where W is the time that its device needs for the reset. They know
+//! only that sum, and wait for it as they would for W. Two rules keep that safe:
+//!
+//! * R is the reported time less W, and never the configured time, which the others may not know. A change of the setting
+//!   goes through the handshake for an outdated timeout.
+//! * R counts from an echoed timestamp. A daemon that starts during an outage has none, and does not feed.
 
 use crate::mutant::{self, Mutant};
 use crate::node::{Action, Now, Replica, Step};
 use crate::state::fencing::watchdog::FED_WITHIN;
+use belay_proto::entry::EntryPayload;
+use belay_proto::history::Severity;
 use belay_proto::ring::{LifeSign, RingMessage};
-use belay_proto::{Index, NodeId, Term};
+use belay_proto::{FeatureGate, Index, NodeId, Span, Term};
 use std::collections::BTreeMap;
 
 /// The interval between `Alive` messages, while any member uses its watchdog.
 const SIGN_MS: u64 = 500;
+/// Every change of the membership interrupts the lease for a few seconds, which is not worth a warning.
+const WARN_AFTER: Span = Span::seconds(10);
 
 /// This host's lease, and the timestamps that it echoes for the others.
 #[derive(Debug, Default)]
@@ -45,6 +59,12 @@ pub(crate) struct Lease {
     proven_ms: u64,
     /// The index of the last request to arm or disarm the watchdog that was passed on to the daemon.
     passed_on: Option<Index>,
+    /// W, once the daemon has armed the device for that request.
+    device: Option<Span>,
+    /// R, as the others know it for that request.
+    ride_out: Span,
+    /// Whether the present ride-out is in the log of this host.
+    has_warned: bool,
 }
 
 impl Lease {
@@ -53,11 +73,94 @@ impl Lease {
         self.proven_ms > now.mono_ms.saturating_sub(FED_WITHIN.0)
     }
 
+    /// How old the newest echoed timestamp is, if there is any.
+    pub(crate) fn age(&self, now: Now) -> Option<Span> {
+        (self.proven_ms > 0).then(|| Span(now.ms_since(self.proven_ms)))
+    }
+
+    fn feeds_until_ms(&self) -> u64 {
+        self.proven_ms.saturating_add(FED_WITHIN.0).saturating_add(self.ride_out.0)
+    }
+
+    /// Whether this host may still feed its watchdog, under its lease or in the ride-out time after it.
+    pub(super) fn may_feed(&self, now: Now) -> bool {
+        self.age(now).is_some() && now.mono_ms < self.feeds_until_ms()
+    }
+
+    /// The time until the watchdog resets this host at the latest, while it has no lease.
+    pub(crate) fn reset_in(&self, now: Now) -> Option<Span> {
+        let reset_ms = self.feeds_until_ms().saturating_add(self.device?.0);
+        let is_due = self.age(now).is_some() && !self.is_proven(now) && reset_ms > now.mono_ms;
+        is_due.then(|| Span(reset_ms - now.mono_ms).rounded_up())
+    }
+
+    /// Feeds the watchdog during the ride-out time, as often as a lease would.
+    pub(crate) fn ride_out(&mut self, replica: &Replica, step: &mut Step) {
+        let now = step.now;
+        if mutant::is(Mutant::RideOutNeedsNoEcho) && self.proven_ms == 0 && has_watchdog(replica) {
+            (self.proven_ms, self.ride_out) = (now.mono_ms, configured_ride_out(replica));
+        }
+        if self.is_proven(now) && std::mem::take(&mut self.has_warned) {
+            step.log(Severity::Notice, "a majority acknowledges this host again, so its watchdog will not reset it");
+        }
+        if now.mono_ms < self.due_ms || self.is_proven(now) || !self.may_feed(now) {
+            return;
+        }
+        step.push(Action::FeedWatchdog { until_ms: self.feeds_until_ms() });
+        if let Some(left) = self.reset_in(now)
+            && self.age(now) > Some(WARN_AFTER)
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            let text = format!(
+                "no majority acknowledges this host. Its VMs keep running, but its watchdog resets it within {left} \
+                 unless it rejoins"
+            );
+            step.log(Severity::Warning, text);
+        }
+    }
+
+    /// Notes what the daemon says about the device. Returns the report for the others, unless they have one.
+    pub(crate) fn device_is_armed(&mut self, replica: &Replica, asked: Index, device: Span) -> Option<EntryPayload> {
+        let watchdog = &replica.own_record()?.watchdog;
+        if self.passed_on != Some(asked) || watchdog.asked != asked {
+            return None;
+        }
+        self.device = Some(device);
+        let timeout = Span(device.0.saturating_add(configured_ride_out(replica).0));
+        watchdog.timeout.is_none().then_some(EntryPayload::Watchdog { asked, timeout })
+    }
+
+    /// Asks for a new handshake if the others know another ride-out time than the configured one.
+    pub(crate) fn review_ride_out(&self, replica: &Replica, step: &mut Step) {
+        if let Some((asked, reported)) = self.reported_ride_out(replica)
+            && reported != configured_ride_out(replica)
+            && replica.term_is_open()
+            && !mutant::is(Mutant::ConfiguredRideOutCounts)
+            && replica.state().protocol().has(FeatureGate::WatchdogsChangeTheirTimeout)
+        {
+            replica.send(step, EntryPayload::WatchdogOutdated { asked });
+        }
+    }
+
+    /// The present request, and the ride-out time that the state has recorded for it.
+    fn reported_ride_out(&self, replica: &Replica) -> Option<(Index, Span)> {
+        let watchdog = &replica.own_record()?.watchdog;
+        let reported = Span(watchdog.timeout?.0.saturating_sub(self.device?.0));
+        (self.passed_on == Some(watchdog.asked)).then_some((watchdog.asked, reported))
+    }
+
     /// Tells the daemon to arm or disarm the watchdog, once the state's request for that is committed.
     ///
     /// Arming waits until this host holds a lease, and is repeated until the state has recorded the result.
     pub(crate) fn arm_or_disarm_watchdog(&mut self, replica: &Replica, step: &mut Step) {
         let Some(record) = replica.own_record() else { return };
+        // The former time stays until a new request is committed, because the others may rely on it for that long.
+        if let Some((_, reported)) = self.reported_ride_out(replica) {
+            self.ride_out = reported;
+        }
+        if mutant::is(Mutant::ConfiguredRideOutCounts) {
+            self.ride_out = configured_ride_out(replica);
+        }
         let (asked, wanted, armed) = (record.watchdog.asked, record.watchdog.wanted, record.watchdog.timeout.is_some());
         let is_committed = replica.is_committed(asked);
         let is_retry_due = wanted && !armed && step.now.mono_ms >= self.due_ms;
@@ -65,7 +168,7 @@ impl Lease {
         if asked == Index(0) || !is_committed || lacks_lease || self.passed_on == Some(asked) && !is_retry_due {
             return;
         }
-        self.passed_on = Some(asked);
+        (self.passed_on, self.device, self.ride_out) = (Some(asked), None, Span::ZERO);
         if let Some(resets_within) = record.watchdog.timeout {
             return step.push(Action::KeepWatchdog { asked, resets_within });
         }
@@ -148,6 +251,10 @@ impl Lease {
             step.push(Action::FeedWatchdog { until_ms: proven + FED_WITHIN.0 });
         }
     }
+}
+
+fn configured_ride_out(replica: &Replica) -> Span {
+    replica.state().config().and_then(|config| config.fence_daemon.ride_out).unwrap_or_default()
 }
 
 /// Whether this host sends `Alive` messages. An incompatible member always does, because its stale state may not show

@@ -12,30 +12,53 @@
 //!   return its drained host to service.
 //! * The other half has stopped writing, and this one has an armed watchdog, which only a winner can disarm.
 //!
+//! A half without *carrier* probably has no network at all, because its cable is out or the only switch is rebooting. VMs
+//! would be unreachable there. So it does not claim while the other half writes, which either wins or has no network either.
+//! That wait ends with the ride-out time if a watchdog is armed, and otherwise after [`CARRIER_AWAITED`].
+//!
 //! Safety never depends on these choices, so they need no feature gate.
 
 use super::NodeTasks;
 use crate::node::{Now, Replica};
 use crate::state::Half;
 use crate::state::fencing::checks::silent_within;
+use crate::state::membership::record::NodeRecord;
 use belay_config::model::Survivor;
-use belay_proto::{NodeId, NodeMode};
+use belay_proto::health::Carrier;
+use belay_proto::{NodeId, NodeMode, Span};
 
 const NOT_PREFERRED_MS: u64 = 1000;
 const DEAD_UPLINK_MS: u64 = 2000;
+/// A managed switch has rebooted after this time. A longer `ride_out` replaces it.
+const CARRIER_AWAITED: Span = Span::seconds(300);
+
+#[derive(Debug, Default)]
+pub(crate) struct Preference {
+    /// Since when this host has been in a half without a term.
+    tied_ms: Option<u64>,
+}
+
+impl Preference {
+    pub(crate) fn note_tie(&mut self, replica: &Replica, now: Now) {
+        if replica.term_is_open() {
+            self.tied_ms = None;
+        } else if self.tied_ms.is_none() && replica.is_tied() {
+            self.tied_ms = Some(now.mono_ms);
+        }
+    }
+}
 
 impl NodeTasks {
     /// How long this half waits before its first attempt. `None` while it makes none, and the wait then begins again.
     pub(crate) fn claim_delay_ms(&self, replica: &Replica, half: &Half, now: Now) -> Option<u64> {
         let overview = replica.state().overview();
-        let Some((config, round)) = overview.context.cluster().zip(replica.round()) else { return Some(0) };
+        let Some(config) = overview.context.cluster() else { return Some(0) };
         let others = Vec::from_iter(config.nodes.keys().copied().filter(|id| !half.voters.contains(id)));
-        // A host in this ring is no rival, and neither is an idle one, or one whose heartbeat has stopped.
-        let mut rivals = others.iter().filter(|id| !round.hosts().contains(id) && !is_idle(replica, **id, now));
+        let (mut rivals, tied_ms) = (rivals(replica, half, now), self.preference.tied_ms.unwrap_or(now.mono_ms));
         if is_idle_half(replica, now) {
             return if replica.is_asked_to_claim(now) {
                 Some(NOT_PREFERRED_MS)
-            } else if !rivals.all(|id| self.witness.sees_no_writes(replica, *id, now)) {
+            } else if !rivals.all(|id| self.witness.sees_no_writes(replica, id, tied_ms, now)) {
                 None
             } else if replica.members().iter().any(|id| is_armed(replica, *id)) {
                 Some(NOT_PREFERRED_MS)
@@ -44,7 +67,10 @@ impl NodeTasks {
                 others.iter().any(|id| overview.may_run_services(*id)).then_some(silent_within(config).0)
             };
         }
-        if !rivals.any(|id| self.witness.has_just_written(replica, *id, now)) {
+        if self.awaits_carrier(replica, half, now) {
+            return None;
+        }
+        if !rivals.any(|id| self.witness.has_just_written(replica, id, now)) {
             return Some(0);
         }
         let owned = |id: &NodeId| overview.services.on(*id).filter(|(_, it)| it.phase.owner() == Some(*id)).count();
@@ -55,17 +81,38 @@ impl NodeTasks {
             Survivor::Node(id) => half.voters.contains(&id),
             Survivor::Auto => rank(&half.voters) > rank(&others),
         };
-        Some(match (self.health.has_dead_uplink(), is_preferred) {
+        Some(match (self.health.carrier == Carrier::LostForGuests, is_preferred) {
             (true, _) => DEAD_UPLINK_MS,
             (false, false) => NOT_PREFERRED_MS,
             (false, true) => 0,
         })
     }
 
+    /// Whether this half leaves the witness to the other one, because it has no carrier.
+    pub(crate) fn awaits_carrier(&self, replica: &Replica, half: &Half, now: Now) -> bool {
+        let Some(tied_ms) = self.preference.tied_ms else { return false };
+        let has_time = if replica.members().iter().any(|id| may_be_reset(replica, *id)) {
+            self.lease.may_feed(now)
+        } else {
+            let ride_out = replica.state().config().and_then(|config| config.fence_daemon.ride_out);
+            now.ms_since(tied_ms) < CARRIER_AWAITED.max(ride_out.unwrap_or_default()).0
+        };
+        self.health.carrier != Carrier::Present
+            && has_time
+            && rivals(replica, half, now).any(|id| !self.witness.has_stopped(replica, id, tied_ms))
+    }
+
     /// Whether a request on this host is waiting for a claim that its half might not make by itself.
     pub(crate) fn request_needs_claim(&self, replica: &Replica, now: Now) -> bool {
         self.requests.due_ms(replica).is_some() && is_idle_half(replica, now)
     }
+}
+
+/// The hosts that may be claiming for the other half. One in this ring is no rival, and neither is an idle one.
+fn rivals<'a>(replica: &'a Replica, half: &'a Half, now: Now) -> impl Iterator<Item = NodeId> + 'a {
+    let hosts = replica.state().config().into_iter().flat_map(|config| config.nodes.keys().copied());
+    let is_apart = move |id: &NodeId| replica.round().is_some_and(|round| !round.hosts().contains(id));
+    hosts.filter(move |id| !half.voters.contains(id) && is_apart(id) && !is_idle(replica, *id, now))
 }
 
 /// Members without a vote count too, because their services need the quorum just as much.
@@ -90,6 +137,15 @@ fn is_idle(replica: &Replica, host: NodeId, now: Now) -> bool {
 fn is_armed(replica: &Replica, host: NodeId) -> bool {
     let watchdog = replica.state().node(host).map(|record| &record.watchdog);
     watchdog.is_some_and(|it| it.wanted || !replica.is_committed(it.asked)) && !has_restarted(replica, host)
+}
+
+/// Unlike [`is_armed`], this also covers a device that a restarted daemon has inherited.
+fn may_be_reset(replica: &Replica, host: NodeId) -> bool {
+    let is_same_boot = |record: &NodeRecord| {
+        let hello = replica.round().and_then(|round| round.hellos().get(&host));
+        hello.is_some_and(|hello| record.boot.as_ref() == Some(&hello.boot))
+    };
+    is_armed(replica, host) || replica.state().node(host).is_some_and(|it| it.watchdog.wanted && is_same_boot(it))
 }
 
 /// The state cannot change without quorum, so after a boot it still describes the member's previous daemon.

@@ -8,7 +8,7 @@ use belay_proto::NodeId;
 use belay_proto::health::Network;
 
 const HELP: &str = "write: connect VM to BRIDGE, or lose|regain PART on HOST…|all; the parts are uplink BRIDGE, switch BRIDGE, \
-                    gateway BRIDGE, fan, cooling, memory, replicas and unit NAME";
+                    gateway BRIDGE, cable, fan, cooling, memory, replicas and unit NAME";
 
 /// Something that concerns the health of hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +36,7 @@ pub(super) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Option<Hea
         "gateway" => HostPart::Gateway(words.need("a bridge", HELP)?.to_owned()),
         "unit" => HostPart::Unit(words.need("a unit", HELP)?.to_owned()),
         "replicas" => HostPart::Replicas,
+        "cable" => HostPart::Cable,
         "fan" => HostPart::Fan,
         "cooling" => HostPart::Cooling,
         "memory" => HostPart::Memory,

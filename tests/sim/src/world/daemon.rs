@@ -168,7 +168,7 @@ impl Sim {
                 // A file that no part of the simulation reads.
                 Action::SaveDefinition { .. } => {}
                 Action::ArmWatchdog { asked, timeout } => self.arm_watchdog(host, asked, timeout),
-                Action::KeepWatchdog { resets_within, .. } => self.keep_watchdog(host, resets_within),
+                Action::KeepWatchdog { asked, resets_within } => self.keep_watchdog(host, asked, resets_within),
                 Action::DisarmWatchdog => self.disarm_watchdog(host),
                 Action::FeedWatchdog { until_ms } => self.feed_watchdog(host, until_ms),
                 Action::VoteInRing(ring) => self.vote_in_ring(host, ring),

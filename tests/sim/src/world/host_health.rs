@@ -9,8 +9,8 @@ use belay_engine::node::Event;
 use belay_engine::state::State;
 use belay_engine::state::membership::health::Health;
 use belay_proto::health::{
-    HealthReport, InactiveState, InactiveUnit, Level, Network, NetworkReport, NetworksByDomain, Source, Symptom,
-    Uplink, Watchlist,
+    Carrier, HealthReport, InactiveState, InactiveUnit, Level, Network, NetworkReport, NetworksByDomain, Source,
+    Symptom, Uplink, Watchlist,
 };
 use belay_proto::{FeatureGate, NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +27,8 @@ pub(crate) const FOR_GOOD: u64 = u64::MAX;
 pub enum HostPart {
     /// The link below this bridge.
     Uplink(String),
+    /// The link of corosync's port. A partition must go with it.
+    Cable,
     /// Everything beyond this bridge's switch port. The link itself stays up.
     Switch(String),
     /// The gateway of this bridge.
@@ -57,6 +59,7 @@ pub(crate) struct Sensors {
     listeners: BTreeMap<Network, Listener>,
     report: Option<HealthReport>,
     networks: NetworksByDomain,
+    carrier: Carrier,
 }
 
 #[derive(Debug, Default)]
@@ -139,16 +142,29 @@ impl Sim {
         }
         let mut networks = self.host_health.networks.clone();
         networks.retain(|vm, _| self.hosts.get(&host).is_some_and(|h| h.hypervisor.domains.contains_key(vm)));
+        let carrier = self.carrier(host, &sensors.watched);
         let events = [
+            (sensors.carrier != carrier).then_some(Event::Carrier(carrier)),
             (sensors.networks != networks).then(|| Event::Networks(networks.clone())),
             (sensors.report.as_ref() != Some(&report)).then(|| Event::Health(report.clone())),
         ];
         if let Some(daemon) = self.daemon_mut(host) {
-            daemon.sensors = Sensors { report: Some(report), networks, ..sensors };
+            daemon.sensors = Sensors { report: Some(report), networks, carrier, ..sensors };
         }
         for event in events.into_iter().flatten() {
             self.trace.note(self.now, host, || format!("sees {event:?}"));
             self.node_event(host, event);
+        }
+    }
+
+    fn carrier(&self, host: NodeId, watched: &Watchlist) -> Carrier {
+        let lacks = |part| self.lost_since(host, part).is_some();
+        if watched.networks.keys().any(|network| lacks(HostPart::Uplink(network.name.clone()))) {
+            Carrier::LostForGuests
+        } else if !watched.corosync_links.is_empty() && lacks(HostPart::Cable) {
+            Carrier::LostForCorosync
+        } else {
+            Carrier::Present
         }
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A daemon that dies leaves its watchdog armed, and the next daemon takes it over.
 
-use crate::sim::{Sim, SimEvent, WorldEvent};
+use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use belay_proto::entry::EntryPayload;
 use belay_proto::{Index, NodeId, Protocol, Span};
 
@@ -31,18 +31,19 @@ impl Sim {
             self.feed_watchdog(host, u64::MAX);
         }
         let timeout = self.hosts.get(&host).and_then(|h| h.watchdog.as_ref()).map_or(timeout, |w| w.timeout);
-        self.report(host, EntryPayload::Watchdog { asked, timeout });
+        self.daemon_after(host, 1, DaemonEvent::WatchdogIsArmed(asked, timeout));
     }
 
     /// Checks that the watchdog is still armed as a previous daemon reported, because the members rely on that as proof
     /// (S2).
-    pub(crate) fn keep_watchdog(&mut self, host: NodeId, resets_within: Span) {
+    pub(crate) fn keep_watchdog(&mut self, host: NodeId, asked: Index, resets_within: Span) {
         let watchdog = self.hosts.get(&host).and_then(|h| h.watchdog.as_ref());
-        if !watchdog.is_some_and(|watchdog| watchdog.armed && watchdog.timeout <= resets_within) {
-            self.report_violation(
+        match watchdog.filter(|watchdog| watchdog.armed && watchdog.timeout <= resets_within) {
+            Some(it) => self.daemon_after(host, 1, DaemonEvent::WatchdogIsArmed(asked, it.timeout)),
+            None => self.report_violation(
                 "S2",
                 format!("the members rely on the watchdog of node{host}, which is {watchdog:?}"),
-            );
+            ),
         }
     }
 

@@ -100,7 +100,7 @@ impl Replica {
     }
 
     /// The members that can vote, if they need the witness's vote to open a term.
-    pub(super) fn half(&self) -> Option<Half> {
+    pub(crate) fn half(&self) -> Option<Half> {
         self.half_without(&[])
     }
 

@@ -76,12 +76,20 @@ impl WitnessTask {
 
     /// Whether this host is reading the tie-breaker, and finds no new heartbeat of another host there. Reads that have not
     /// begun, hang or fail show nothing.
-    pub(super) fn sees_no_writes(&self, replica: &Replica, host: NodeId, now: Now) -> bool {
+    pub(super) fn sees_no_writes(&self, replica: &Replica, host: NodeId, absent_ms: u64, now: Now) -> bool {
         let context = replica.state().overview().context;
         let Some((witness, config)) = context.tie_breaker().zip(context.cluster()) else { return false };
         let limit_ms = 2 * u64::from(config.totem.token_ms);
         self.tracks.read_ms(witness.id, host).is_some_and(|at| now.ms_since(at) <= limit_ms)
-            && !self.has_just_written(replica, host, now)
+            && self.has_stopped(replica, host, absent_ms)
+    }
+
+    /// Whether reads of the tie-breaker have shown that the heartbeat of a host has stopped. That host has been absent
+    /// since `absent_ms`.
+    pub(super) fn has_stopped(&self, replica: &Replica, host: NodeId, absent_ms: u64) -> bool {
+        let context = replica.state().overview().context;
+        let Some((witness, config)) = context.tie_breaker().zip(context.cluster()) else { return true };
+        self.tracks.has_stopped(witness.id, host, absent_ms, config.totem.token_ms.into())
     }
 
     /// The request for a hand-over that a member is making to this host at present.

@@ -102,12 +102,19 @@ impl Track {
         true
     }
 
+    fn wrote_since(&self, moment_ms: u64) -> bool {
+        self.wrote_after_ms[0].is_some_and(|after| after >= moment_ms)
+    }
+
+    fn has_stopped(&self, absent_ms: u64, token_ms: u64) -> bool {
+        let needed_ms = if self.wrote_since(absent_ms) { 2 * token_ms } else { token_ms };
+        self.read_ms.0 >= self.unchanged_since_ms.saturating_add(needed_ms)
+    }
+
     fn finding(&self, question: &Question) -> Finding {
         let Question { absent_ms, asked_ms, token_ms, .. } = *question;
         let (began_ms, ended_ms) = self.read_ms;
-        let wrote_since = |moment| self.wrote_after_ms[0].is_some_and(|after| after >= moment);
-        let needed_ms = if wrote_since(absent_ms) { 2 * token_ms } else { token_ms };
-        let has_stopped = began_ms >= self.unchanged_since_ms.saturating_add(needed_ms);
+        let has_stopped = self.has_stopped(absent_ms, token_ms);
         if has_stopped && began_ms >= asked_ms {
             return Finding::Stopped;
         }
@@ -115,9 +122,9 @@ impl Track {
         let due_ms = if began_ms >= asked_ms { next_read_ms } else { next_read_ms.min(asked_ms) };
         // A host that died has not written in the two token timeouts before its loss was noticed. One that has is
         // probably only cut off, even if no read has returned since the loss.
-        let seems_alive = !has_stopped && wrote_since(absent_ms.saturating_sub(2 * token_ms));
+        let seems_alive = !has_stopped && self.wrote_since(absent_ms.saturating_sub(2 * token_ms));
         let overdue_ms = due_ms.saturating_add(if seems_alive { question.patience_ms } else { OVERDUE_MS });
-        open_until(overdue_ms, !has_stopped && wrote_since(absent_ms), question)
+        open_until(overdue_ms, !has_stopped && self.wrote_since(absent_ms), question)
     }
 }
 
@@ -158,6 +165,10 @@ impl Tracks {
     pub(super) fn advanced_ms(&self, witness: WitnessId, host: NodeId) -> Option<u64> {
         let track = self.0.get(&(witness, host))?;
         track.wrote_after_ms[0].map(|_| track.unchanged_since_ms)
+    }
+
+    pub(super) fn has_stopped(&self, witness: WitnessId, host: NodeId, absent_ms: u64, token_ms: u64) -> bool {
+        self.0.get(&(witness, host)).is_some_and(|track| track.has_stopped(absent_ms, token_ms))
     }
 
     pub(super) fn judge(&self, witnesses: &[WitnessId], question: &Question) -> Answer {
