@@ -8,7 +8,7 @@ use crate::overview::Overview;
 use crate::plan::Draft;
 use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::membership::record::NodeRecord;
-use belay_proto::{NodeId, NodeMode};
+use belay_proto::{FeatureGate, NodeId, NodeMode};
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
@@ -25,14 +25,21 @@ fn run(draft: &mut Draft<'_>) {
     // If hosts leave on purpose until the rest have no quorum, the remaining members keep running and must not
     // self-fence. Leaving hosts are not counted here, so the watchdogs are disarmed before the quorum is lost.
     //
-    // Only a majority can feed watchdogs, so a half that has won the witness's vote disarms its own. One of two hosts
-    // that could not win would be reset when the other one dies, so both disarm while either has that problem.
+    // Only a majority can feed watchdogs, so a half that has won the witness's vote disarms its own. A half that could
+    // not win would be reset when the other one dies, so all disarm while hosts with half of the votes have that problem.
     //
     // If the tie-breaker has split, both halves can win and disarm. Each would then wait for a reset of the other one
     // that never comes, and start its services a second time. So any number of hosts disarm while they still can agree.
     let online = membership.online();
-    let is_at_risk =
-        has_tie_breaker && config.nodes.len() == 2 && context.has_witness() && !draft.overview().could_claim(&online);
+    let cannot_claim = |id: &NodeId| online.contains(id) && !draft.overview().could_claim(&[*id]);
+    let half_cannot_claim = || {
+        let unable = config.nodes.values().filter(|node| cannot_claim(&node.id));
+        context.has(FeatureGate::HalvesKeepTheirGuests)
+            && unable.map(|node| node.votes).sum::<u32>() >= config.votes_to_go_on()
+    };
+    let is_at_risk = has_tie_breaker
+        && context.has_witness()
+        && (config.nodes.len() == 2 && online.iter().any(cannot_claim) || half_cannot_claim());
     let quorate = draft.are_majority(&online) && !is_at_risk && !draft.overview().tie_breaker_may_be_split();
     let wanted = |id: NodeId, record: &NodeRecord| {
         let emptied =

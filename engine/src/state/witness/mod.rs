@@ -106,6 +106,7 @@ impl Overview<'_> {
     pub(crate) fn needs_no_heartbeat(self, host: NodeId) -> bool {
         let Some(record) = self.membership.get(host) else { return true };
         let is_closed = record.mode.current == NodeMode::Maintenance
+            || record.mode.current == NodeMode::Standby && self.context.has(FeatureGate::HalvesKeepTheirGuests)
             || matches!(record.node_state, NodeState::Leaving { how: Departure::Stop | Departure::ShutDown });
         is_closed && record.has_reported() && !self.may_run_services(host)
     }

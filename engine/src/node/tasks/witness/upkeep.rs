@@ -8,9 +8,9 @@ use crate::life::Phase;
 use crate::node::{Replica, Step};
 use crate::overview::Overview;
 use crate::state::witness::AUTOMATIC_MAX;
-use belay_proto::Span;
 use belay_proto::witness::service::Order;
 use belay_proto::witness::{Fault, Report, Witness, WitnessId};
+use belay_proto::{FeatureGate, Span};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -129,7 +129,10 @@ fn folders_with_disks(Overview { context, services, membership }: Overview<'_>) 
     for claim in enabled.flat_map(|(_, record)| record.claims.iter()).filter(|claim| claim.writes) {
         claim.folder().into_iter().for_each(|folder| *folders.entry(folder).or_default() += 1);
     }
-    let is_free = |folder: &str| config.service_mounting(Path::new(folder)).is_none();
+    // The configured witness serves its own directory. Older members would keep creating a second one there.
+    let configured = config.witness.configured.as_ref().map(|witness| Path::new(&witness.path));
+    let is_served = |folder: &Path| configured == Some(folder) && context.has(FeatureGate::HalvesKeepTheirGuests);
+    let is_free = |folder: &str| config.service_mounting(Path::new(folder)).is_none() && !is_served(Path::new(folder));
     folders
         .into_iter()
         .filter(|(folder, _)| is_free(folder))
