@@ -14,6 +14,7 @@ pub(crate) mod faults;
 mod files;
 pub(crate) mod lasting;
 mod new_devices;
+mod outages;
 mod rename;
 mod replacement;
 mod requests;

@@ -183,6 +183,10 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if !options.cut.without.contains(WATCHDOGS) && !shape.fabric_fencing {
         shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0));
     }
+    if extras.contains(&Extra::Patience) && options.protocol.has(FeatureGate::LostHostsGetTime) {
+        let ride_out = Rng::new(seed ^ 0x71de).pick(&[20, 60, 300]).unwrap_or(60);
+        shape.fence_daemon.push_str(&format!(" silent_grace=\"10s\" ride_out=\"{ride_out}s\""));
+    }
     if extras.contains(&Extra::OnboardBmcs) {
         shape.onboard_bmcs = (1..=shape.hosts).collect();
     }

@@ -199,13 +199,6 @@ impl ClusterSpec {
             rng.pick(&["", " watchdog=\"always\"", " watchdog=\"always\""]).unwrap_or_default().to_owned();
     }
 
-    /// Whether some host can get quorum without any other: with `two_node`, or with half of the votes and a tie-breaker.
-    pub(crate) fn lets_one_host_go_on(&self) -> bool {
-        let votes = (1..=self.hosts).map(|id| self.votes.get(&NodeId(id)).copied().unwrap_or(1));
-        let total: u32 = votes.clone().sum();
-        self.two_node || self.tie_breaker && votes.max().is_some_and(|most| 2 * most == total)
-    }
-
     /// The VMs, followed by the resource groups.
     pub fn all(&self) -> impl Iterator<Item = &VmShape> {
         self.vms.iter().chain(self.services.iter().map(|service| &service.policy))

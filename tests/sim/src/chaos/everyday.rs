@@ -1,4 +1,4 @@
-//! Routine incidents: a hung mount, a switch reboot, a backup, a stopped libvirt. None of them may cause a working
+//! Routine incidents: a hung mount, a switch reboot, a pulled cable, a backup, a stopped libvirt. None of them may cause a working
 //! guest to be killed or restarted (L5).
 //!
 //! During the random faults, a restart could have any cause, so only the general invariants apply. Afterwards one
@@ -15,7 +15,8 @@ use crate::world::storage_faults::Mount;
 use belay_proto::entry::ServiceRequest;
 use belay_proto::{FeatureGate, NodeId};
 
-pub(crate) const FAULTS: [Fault; 4] = [Fault::MountHangs, Fault::SwitchReboots, Fault::Backup, Fault::LibvirtStopped];
+pub(crate) const FAULTS: [Fault; 5] =
+    [Fault::MountHangs, Fault::SwitchReboots, Fault::Backup, Fault::LibvirtStopped, Fault::CablePulled];
 /// Longer than `hypervisor_timeout`, and than `storage_timeout` plus the time to drain the host.
 const LONGEST_MS: u64 = 420_000;
 
@@ -36,16 +37,17 @@ impl Sim {
                 self.after(for_ms, SimEvent::World(WorldEvent::Guest(host, name, GuestEvent::Backup(false))));
             }
             (Fault::LibvirtStopped, _) => self.stop_libvirt(host, for_ms),
-            (Fault::SwitchReboots, _) => {
-                let boots = rng.range(10_000, 30_000);
-                for id in self.ids() {
-                    self.isolate(id);
-                    let is_down_for = boots + rng.range(0, 45_000);
-                    self.facts.last_port_up_ms = self.facts.last_port_up_ms.max(self.now + is_down_for);
-                    self.after(is_down_for, SimEvent::World(WorldEvent::PortUp(id)));
-                }
-            }
+            (Fault::SwitchReboots | Fault::CablePulled, _) => self.begin_outage(&self.cut_off_by(kind, host), rng),
             _ => {}
+        }
+    }
+
+    /// The hosts that lose their network in an incident.
+    fn cut_off_by(&self, kind: Fault, host: NodeId) -> Vec<NodeId> {
+        match kind {
+            Fault::SwitchReboots => self.ids(),
+            Fault::CablePulled => vec![host],
+            _ => Vec::new(),
         }
     }
 
@@ -58,17 +60,13 @@ impl Sim {
         }
         let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
         let running: Vec<_> = running.collect();
-        // Without a network, watchdogs reset all hosts. And a host that has quorum alone fences the others: corosync
-        // and the witness show it the same after a dead switch as after a partition, whose failover must not wait for
-        // `quorum_grace`. Both are documented exceptions to L5, so these clusters get no switch reboot here.
-        let survives_switch = !self
-            .excuse(Excuse::SwitchRebootLeftOut, !self.shape.watchdogs.is_empty() || self.shape.lets_one_host_go_on());
-        let kinds = Vec::from_iter(FAULTS.into_iter().filter(|kind| *kind != Fault::SwitchReboots || survives_switch));
-        let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&kinds)) else { return true };
+        let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&FAULTS)) else { return true };
         let (Ok(service), true) = (service_of(&guest), self.newest_protocol.has(FeatureGate::FencingIsWeighed)) else {
             return true;
         };
         self.trace.fault(self.now, &format!("an ordinary day: {kind:?} for {guest} on node{host}"));
+        let cut_off = self.cut_off_by(kind, host);
+        let tolerated_until = self.now.saturating_add(self.tolerated_outage_ms(&cut_off));
         self.begin_everyday_fault(kind, host, Some(guest.clone()), LONGEST_MS, rng);
         let starts = self.facts.starts_of.clone();
         // Excused: the guest whose own disk hangs, and VMs that a dependency or `exclusive` may stop for another one.
@@ -79,8 +77,10 @@ impl Sim {
                 .iter()
                 .any(|vm| vm.name == *name && ["depend=", "exclusive="].iter().any(|it| vm.attributes.contains(it)))
         };
-        let working: Vec<_> =
-            running.into_iter().map(|(_, name)| name).filter(|name| !is_down(name) && !follows_others(name)).collect();
+        // A host that has only services gets no time to return, because they restart cheaply.
+        let is_cheap = |name: &String| !cut_off.is_empty() && service_of(name).is_ok_and(|it| it.is_resource_group());
+        let names = running.into_iter().map(|(_, name)| name);
+        let working: Vec<_> = names.filter(|name| !is_down(name) && !follows_others(name) && !is_cheap(name)).collect();
         if !self.run_for(rng.range(4000, 20_000)) {
             return false;
         }
@@ -90,9 +90,17 @@ impl Sim {
             Fault::LibvirtStopped => self.ask_with_new_id(target, &ServiceRequest::Restart { service }.into()),
             _ => {}
         }
-        if !self.run_for(if kind == Fault::SwitchReboots { 80_000 } else { LONGEST_MS })
-            || !self.settle(CONVERGES_WITHIN_MS)
-        {
+        let lasts =
+            if cut_off.is_empty() { LONGEST_MS } else { self.facts.last_port_up_ms.saturating_sub(self.now) + 20_000 };
+        if !self.run_for(lasts) {
+            return false;
+        }
+        // Excused: the hosts that are fenced or reset after a longer outage cannot be told from dead ones.
+        if self.excuse(Excuse::OutageIsTooLong, !cut_off.is_empty() && self.facts.last_port_up_ms > tolerated_until) {
+            self.heal();
+            return self.settle(CONVERGES_WITHIN_MS);
+        }
+        if !self.settle(CONVERGES_WITHIN_MS) {
             return false;
         }
         let harmed = working

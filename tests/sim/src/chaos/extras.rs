@@ -51,10 +51,12 @@ pub(crate) enum Extra {
     TieBreaker,
     /// After the faults, the cluster has a wrong password for a BMC for a while.
     WrongPassword,
+    /// The configuration has `silent_grace` and `ride_out`, as that of a new cluster does.
+    Patience,
 }
 
 /// Each with its name and its share of the seeds, in percent.
-const EXTRAS: [(Extra, &str, u64); 22] = [
+const EXTRAS: [(Extra, &str, u64); 23] = [
     (Extra::Definitions, "definitions", 15),
     (Extra::Switch, "switch", 6),
     (Extra::LateHosts, "late_hosts", 15),
@@ -77,6 +79,7 @@ const EXTRAS: [(Extra, &str, u64); 22] = [
     (Extra::Witness, "witness", 35),
     (Extra::TieBreaker, "tie_breaker", 70),
     (Extra::WrongPassword, "wrong_password", 6),
+    (Extra::Patience, "patience", 50),
 ];
 
 impl Extra {

@@ -73,7 +73,8 @@ impl Sim {
             let request = ClusterRequest::AcknowledgeFence { node: host, storage_cut_off, ignore_ping: true };
             self.ask_with_new_id(other, &request.into());
         }
-        self.run_for(150_000).then_some(())?;
+        let ride_out = self.view_of(other)?.0.config()?.fence_daemon.ride_out.unwrap_or_default();
+        self.run_for(210_000 + ride_out.0).then_some(())?;
         let state = self.view_of(other)?.0;
         let has_handed_over = matches!(&state.node(host)?.node_state, NodeState::Down(proof) if proof.is_hand_over());
         let members = state.member_statuses(other);

@@ -117,6 +117,8 @@ faults! {
     Backup,
     /// An administrator stops libvirt for some minutes.
     LibvirtStopped,
+    /// One host loses its network for a while, and keeps its storage.
+    CablePulled,
     /// A BMC gets another address.
     DeviceChanges,
 }

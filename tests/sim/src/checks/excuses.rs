@@ -34,7 +34,7 @@ pub enum Excuse {
     NoQuorumLeft,
     WitnessRefusesHalf,
     IsolatedHalfHasWon,
-    SwitchRebootLeftOut,
+    OutageIsTooLong,
     PatchIsBlocked,
     PatchHasLostHost,
 }
