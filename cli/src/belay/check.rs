@@ -10,12 +10,15 @@ use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::connect;
 use crate::shared::paths::cluster_conf;
 use crate::shared::simulation;
+use crate::shared::simulation::warnings::{assumption, of_loss};
 use belay_config::{Cluster, Diagnostic, Severity, decode, read_bytes};
 use belay_engine::state::State;
 use belay_engine::what_if::{Survival, WhatIf};
+use belay_proto::NodeId;
 use belay_proto::control::MemberStatus;
 use clap::Args;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
@@ -70,7 +73,7 @@ pub(super) fn run(socket: &Path, check: &Check, console: &mut Console) -> Result
             simulation::begin(socket, file)?.0
         }
     };
-    report_survival(&what_if, usize::from(hosts), console)
+    report_survival(&what_if, check.file.is_none(), usize::from(hosts), console)
 }
 
 /// Prints the hosts whose VMs might not be recovered.
@@ -115,7 +118,7 @@ fn why_not_assessed(host: &MemberStatus, hosts: usize, quorate: bool) -> Option<
 }
 
 /// Simulates each loss, and prints the services that would have no host.
-fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
+fn report_survival(what_if: &WhatIf, is_live: bool, hosts: usize, console: &mut Console) -> Result<u8, Failure> {
     let survival = simulation::survival(what_if, hosts).map_err(Failure::of)?;
     let state = what_if.state();
     let mut out = String::new();
@@ -131,6 +134,9 @@ fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Res
         }
         if !loss.quorate {
             let _ = writeln!(out, "without {names}: the other hosts have no quorum, and nothing is recovered");
+            for host in &loss.resets {
+                let _ = writeln!(out, "without {names}: {} is reset by its watchdog", state.node_name(*host));
+            }
         } else if loss.without_a_place.is_empty() {
             let which = if survival.already.is_empty() { "every" } else { "every other" };
             let _ = writeln!(out, "without {names}: {which} service has a host");
@@ -152,9 +158,17 @@ fn report_survival(what_if: &WhatIf, hosts: usize, console: &mut Console) -> Res
             unmanaged.join(", ")
         );
     }
+    let recovered = || survival.losses.iter().filter(|loss| loss.quorate);
+    // Each host by itself, so that a warning is not repeated for every set that has the host.
+    let hosts_lost: BTreeSet<_> = recovered().flat_map(|loss| &loss.hosts).collect();
+    let of_host = |host: &NodeId| of_loss(state, is_live.then_some(state), &[*host].into());
+    let warnings = Vec::from_iter(hosts_lost.into_iter().flat_map(of_host));
+    out.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    out.extend(recovered().find_map(|loss| assumption(state, &loss.hosts)).map(|it| format!("note: {it}\n")));
     let survives = survival.survives_all() && !survival.losses.is_empty();
     let is_checked = survival.losses.iter().all(|loss| loss.not_checked.is_empty());
     let _ = writeln!(out, "{}", verdict(survives, is_checked, hosts, &harmful));
+    console.set_json_fields(json!({ "warnings": warnings }));
     console.print_result(&survival, |_, _| plain(&out))?;
     Ok(if survives { 0 } else { simulation::NO_PLACE_STATUS })
 }

@@ -137,3 +137,25 @@ fn invalid_steps_get_an_error_with_an_example() {
         assert!(said.err.contains(part), "{line}: {said}");
     }
 }
+
+#[test]
+fn hosts_that_would_reset_themselves_are_named() {
+    let world = world(&ROOMY.replace("<clusternodes>", "<fence_daemon watchdog='fallback'/><clusternodes>"));
+    let said = ask(&world, "belay simulate --config FILE --fail node2 node3").out;
+    assert!(
+        said.contains("node1 is reset by its watchdog") && said.contains("unchanged: 0, without a host: 3"),
+        "{said}"
+    );
+    let said = ask(&world, "belay check --survives 2 FILE").out;
+    assert!(said.contains("without node1 and node3: node2 is reset by its watchdog"), "{said}");
+    let said = ask(&world, "belay simulate --config FILE --fail node2 node3 --join node2").out;
+    assert!(!said.contains("which its watchdog has reset"), "{said}");
+}
+
+#[test]
+fn check_warns_of_a_bmc_where_simulate_does() {
+    let world = world(ROOMY);
+    let simulated = ask(&world, "belay simulate --fail node2").out;
+    let warning = simulated.lines().find(|line| line.starts_with("warning: if the BMC of node2")).unwrap();
+    assert!(ask(&world, "belay check --survives 1").out.contains(warning));
+}

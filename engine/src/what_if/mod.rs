@@ -96,6 +96,9 @@ pub struct Played {
     pub verdict: Option<Verdict>,
     /// Whether the remaining members have quorum. Without it, the engine decides nothing.
     pub quorate: bool,
+    /// The remaining hosts that their watchdogs reset for lack of quorum.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub resets: BTreeSet<NodeId>,
 }
 
 /// A copy of the cluster to play events on.
@@ -110,6 +113,9 @@ pub struct WhatIf {
     /// The members that could not use the tie-breaker when the simulation began.
     cannot_claim: BTreeSet<NodeId>,
     quorate: bool,
+    /// The hosts that have been reset since the quorum was lost. They are online again, but the state does not know that
+    /// their services are gone.
+    were_reset: BTreeSet<NodeId>,
     serial: u64,
     /// The history events that the engine has recorded since the current simulated event began.
     events: Vec<HistoryEvent>,
@@ -152,6 +158,8 @@ impl WhatIf {
         what_if.apply_view();
         what_if.apply(EntryPayload::Config { text: config.to_owned() });
         what_if.quorate = what_if.votes() >= cluster.votes_to_go_on();
+        // Hosts that have never had quorum have not armed their watchdogs.
+        what_if.began = if what_if.quorate { what_if.began } else { what_if.state.index() };
         let played = what_if.finish(Timestamp(0), None);
         Ok((what_if, played))
     }
@@ -164,7 +172,18 @@ impl WhatIf {
         state.drop_planned_work();
         let world = World::of(&state);
         let (inventories, events) = (BTreeMap::new(), Vec::new());
-        Self { began: state.index(), state, world, online, inventories, cannot_claim, quorate: true, serial: 1, events }
+        Self {
+            began: state.index(),
+            state,
+            world,
+            online,
+            inventories,
+            cannot_claim,
+            quorate: true,
+            were_reset: BTreeSet::new(),
+            serial: 1,
+            events,
+        }
     }
 
     /// The present state of the copy.
@@ -226,9 +245,25 @@ impl WhatIf {
         if self.quorate {
             self.play_out();
         }
+        let resets = if self.quorate { BTreeSet::new() } else { self.reset_hosts() };
         let verdict = request.and_then(|id| self.state.answer_to(&id).map(|(verdict, _)| verdict.clone()));
         let step = |event: HistoryEvent| Step { after: event.time.since(self.state.date(began)), event };
-        Played { steps: self.events.drain(..).map(step).collect(), verdict, quorate: self.quorate }
+        Played { steps: self.events.drain(..).map(step).collect(), verdict, quorate: self.quorate, resets }
+    }
+
+    /// Lets the armed watchdogs fire, which no host can feed without a majority. Returns their hosts.
+    fn reset_hosts(&mut self) -> BTreeSet<NodeId> {
+        // A watchdog that the simulation itself has asked for is assumed to be armed, which is the worse case here.
+        let is_armed =
+            |it: &NodeRecord| it.watchdog.wanted && (it.watchdog.timeout.is_some() || it.watchdog.asked > self.began);
+        let remaining = self.online.difference(&self.were_reset).copied();
+        let hosts: BTreeSet<NodeId> = remaining.filter(|host| self.state.node(*host).is_some_and(is_armed)).collect();
+        for host in &hosts {
+            self.world.lose(*host);
+            self.world.boot(*host);
+        }
+        self.were_reset.extend(&hosts);
+        hosts
     }
 
     fn fail(&mut self, nodes: &BTreeSet<NodeId>) -> Result<(), WhatIfError> {
@@ -276,6 +311,7 @@ impl WhatIf {
         let quorum = self.state.overview().context.cluster().map_or(1, needed);
         self.quorate = self.votes() >= quorum;
         if self.quorate {
+            self.were_reset.clear();
             self.apply_view();
         }
     }
@@ -353,6 +389,9 @@ impl WhatIf {
                 Some(self.state.describe_wait(record).unwrap_or_else(|| "there is no place for it".to_owned()))
             }
             Phase::Failed { at, .. } => Some(format!("it could not be stopped on {}", self.state.node_name(*at))),
+            phase if phase.owner().is_some_and(|owner| self.were_reset.contains(&owner)) => {
+                Some(format!("it ran on {}, which its watchdog has reset", self.state.node_name(phase.owner()?)))
+            }
             phase => Some(self.why_lost_services_wait(phase.owner().filter(|owner| !self.online.contains(owner))?)),
         };
         self.state.services().filter_map(|(name, record)| Some((name.clone(), reason(record)?))).collect()

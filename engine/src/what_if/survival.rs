@@ -13,6 +13,9 @@ pub struct Loss {
     pub hosts: BTreeSet<NodeId>,
     /// Whether the remaining hosts have quorum.
     pub quorate: bool,
+    /// The remaining hosts that their watchdogs reset for lack of quorum.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub resets: BTreeSet<NodeId>,
     /// The new hosts of the services that ran on the lost ones.
     pub places: BTreeMap<ServiceName, NodeId>,
     /// Services that have a host now and would have none, each with the reason.
@@ -72,7 +75,14 @@ impl Survival {
         let places: BTreeMap<_, _> = ran_there.filter_map(|(name, _)| Some((name.clone(), place(name)?))).collect();
         let not_checked = places.iter().filter_map(|(name, host)| Some((name.clone(), copy.not_checked(name, *host)?)));
         let not_checked = not_checked.collect();
-        Ok(Loss { hosts: lost.clone(), quorate: played.quorate, places, without_a_place, not_checked })
+        Ok(Loss {
+            hosts: lost.clone(),
+            quorate: played.quorate,
+            resets: played.resets,
+            places,
+            without_a_place,
+            not_checked,
+        })
     }
 }
 

@@ -6,15 +6,11 @@
 
 mod steps;
 
-use crate::shared::checks::several;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::simulation::moves::moves;
+use crate::shared::simulation::warnings::{assumption, of_loss};
 use crate::shared::simulation::{NO_PLACE_STATUS, begin, live, report};
-use belay_engine::state::State;
 use belay_engine::what_if::SimulatedEvent;
-use belay_proto::check::FindingKind;
-use belay_proto::control::CheckReport;
-use belay_proto::{NodeId, ServiceName};
 use clap::{ArgMatches, Args};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,11 +85,12 @@ pub(super) fn run(
     };
     let (before, mut restarts) = (what_if.places(), BTreeMap::new());
     let (real, mut warnings) = (config.is_none().then(|| what_if.state().clone()), Vec::new());
+    let mut assumptions = BTreeSet::new();
     for step in steps {
         let (event, title) = step.event(what_if.state(), parse_request)?;
         if let SimulatedEvent::Fail(hosts) = &event {
-            warnings.extend(hosts.iter().filter_map(|host| power_loss_warning(what_if.state(), real.as_ref(), *host)));
-            warnings.extend(real.iter().flat_map(|real| lock_warnings(what_if.state(), real, hosts)));
+            warnings.extend(of_loss(what_if.state(), real.as_ref(), hosts));
+            assumptions.extend(assumption(what_if.state(), hosts));
         }
         let played = what_if.play(&event).map_err(Failure::of)?;
         restarts.extend(report::restarts(&played));
@@ -107,6 +104,7 @@ pub(super) fn run(
         warnings.extend(reason.map(|reason| format!("{name} may not start on {reason}")));
     }
     out.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+    out.extend(assumptions.iter().map(|assumption| format!("note: {assumption}\n")));
     let value = json!({
         "steps": results,
         "places_before": before,
@@ -116,28 +114,4 @@ pub(super) fn run(
     });
     console.print_result(&value, |_, _| plain(&out))?;
     Ok(if without_place.is_empty() { 0 } else { NO_PLACE_STATUS })
-}
-
-/// Warns if the host's BMC may lose power with it. Fencing always succeeds in a simulation, which would be a false
-/// promise for such a host.
-fn power_loss_warning(simulated: &State, real: Option<&State>, host: NodeId) -> Option<String> {
-    let has_fallback = |state: &&State| {
-        let Some((config, node)) = state.config().and_then(|it| Some((it, it.nodes.get(&host)?))) else { return false };
-        config.uses_watchdog(host) || node.methods.iter().any(|method| config.relies_on_blocklist(node, method))
-    };
-    // Only the real cluster knows whether a configured fallback works. Without such a real state, assume that it does.
-    let judged = if has_fallback(&simulated) { real.filter(has_fallback)? } else { simulated };
-    let (name, risk) = (simulated.node_name(host), judged.power_loss_risk(host)?);
-    Some(format!("if the BMC of {name} fails with it, its services wait for belay ack-fence instead: {risk}"))
-}
-
-/// Warns about VMs whose storage would keep the locks of the failed hosts.
-fn lock_warnings(simulated: &State, real: &State, failed: &BTreeSet<NodeId>) -> Vec<String> {
-    let owner = |vm: &str| simulated.service(&ServiceName::vm(vm).ok()?)?.phase.owner();
-    let locks = real.check_results().findings.into_iter().filter(|it| it.finding.kind == FindingKind::StorageLock);
-    let warning = |CheckReport { finding, mut vms, .. }| {
-        vms.retain(|vm| owner(vm).is_some_and(|host| failed.contains(&host)));
-        (!vms.is_empty()).then(|| format!("{}: {}", several(&vms), finding.text))
-    };
-    locks.filter_map(warning).collect()
 }

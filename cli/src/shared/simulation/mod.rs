@@ -4,6 +4,7 @@
 pub(crate) mod moves;
 pub(crate) mod report;
 mod survival;
+pub(crate) mod warnings;
 
 pub(crate) use survival::survival;
 

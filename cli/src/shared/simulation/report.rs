@@ -4,7 +4,7 @@ use super::moves::{Action, Move, Places};
 use belay_engine::what_if::{Played, WhatIf};
 use belay_proto::history::{EventKind, HistoryEvent, Severity, SubjectState};
 use belay_proto::{ServiceName, ServiceState};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 /// Formats the effects of a step.
@@ -20,6 +20,10 @@ pub(crate) fn step(title: &str, played: &Played, what_if: &WhatIf, verbose: bool
     }
     if !played.quorate {
         out.push_str("          the remaining members have no quorum, so the cluster takes no action\n");
+        for host in &played.resets {
+            let name = what_if.state().node_name(*host);
+            let _ = writeln!(out, "          {name} is reset by its watchdog, which kills its VMs");
+        }
     } else if !any {
         out.push_str("          no effect\n");
     }
@@ -86,7 +90,9 @@ pub(crate) fn summary(
     for (action, word) in others.into_iter().filter(|(action, _)| count(*action) > 0) {
         let _ = write!(out, ", {word}: {}", count(action));
     }
-    let stay = what_if.state().services().count().saturating_sub(moves.len());
+    let moved: BTreeSet<&ServiceName> = moves.iter().map(|it| &it.service).collect();
+    let is_unchanged = |name: &ServiceName| !without_place.contains_key(name) && !moved.contains(name);
+    let stay = what_if.state().services().filter(|(name, _)| is_unchanged(name)).count();
     let _ = writeln!(out, ", unchanged: {stay}, without a host: {}", without_place.len());
     out
 }
