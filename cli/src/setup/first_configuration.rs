@@ -1,6 +1,7 @@
 //! The `cluster.conf` with which a new cluster begins.
 
 use super::host::{HostFacts, edits};
+use crate::shared::config::fallback::SILENT_GRACE;
 use crate::shared::console::Failure;
 use belay_config::{Cluster, edit};
 
@@ -15,7 +16,8 @@ pub(crate) fn first_configuration(name: &str, host: &HostFacts) -> Result<String
     let name = edit::escaped(name);
     let empty = format!(
         "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
-         <cluster name=\"{name}\" config_version=\"1\">\n  <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
+         <cluster name=\"{name}\" config_version=\"1\">\n  <fence_daemon silent_grace=\"{SILENT_GRACE}\"/>\n  \
+         <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
          <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\" libvirt_edits=\"adopt\">\n  </rm>\n</cluster>\n"
     );
     edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
@@ -49,6 +51,7 @@ mod tests {
             let cluster = reading.cluster.expect("a cluster");
             assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
             assert_eq!((cluster.reserve_percent, cluster.libvirt_edits), (Some(5), LibvirtEdits::Adopt));
+            assert_eq!(cluster.fence_daemon.silent_grace, Some(SILENT_GRACE));
             text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
         }
     }

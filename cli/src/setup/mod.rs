@@ -26,6 +26,7 @@ pub(crate) mod listener;
 pub(crate) mod options;
 pub(crate) mod pending_hosts;
 pub(crate) mod renewal;
+mod second_link;
 pub(crate) mod services;
 mod watchdog;
 
@@ -137,6 +138,7 @@ pub(crate) fn begin(
     console.set_json_fields(json!({ "changed": true }));
     console.print(&format!("\nThis host is a member of the cluster {}.\n", cluster.name))?;
     console.print_now(&format!("{}\n\n", sentences(cluster)))?;
+    second_link::propose(socket, options, console)?;
     watchdog::set_up(socket, options, console)?;
     doctor::print_problems(socket, WAIT, console)?;
     console.print(

@@ -8,7 +8,7 @@
 use super::options::HostArgs;
 use crate::shared::config::change::{self, ActiveConfig};
 use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
-use crate::shared::console::{Console, Failure, confirmed};
+use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
 use belay_config::Cluster;
 use belay_config::model::{BmcOnly, Node, WatchdogUse};
@@ -25,6 +25,10 @@ enum Choice {
     AcceptRisk,
 }
 
+pub(super) fn is_undecided(cluster: &Cluster) -> bool {
+    cluster.fence_daemon.watchdog == WatchdogUse::Auto && cluster.fence_daemon.bmc_only == BmcOnly::Warn
+}
+
 fn choice(cluster: &Cluster, options: &HostArgs, is_attended: bool) -> Option<Choice> {
     let settings = &cluster.fence_daemon;
     if options.watchdog {
@@ -34,8 +38,7 @@ fn choice(cluster: &Cluster, options: &HostArgs, is_attended: bool) -> Option<Ch
         return Some(Choice::AcceptRisk);
     }
     let has_only_bmc = |node: &Node| !node.methods.is_empty() && node.methods.iter().all(|it| cluster.needs_bmc(it));
-    let is_undecided = settings.watchdog == WatchdogUse::Auto && settings.bmc_only == BmcOnly::Warn;
-    if !is_undecided || cluster.nodes.len() < 3 || !cluster.nodes.values().any(has_only_bmc) {
+    if !is_undecided(cluster) || cluster.nodes.len() < 3 || !cluster.nodes.values().any(has_only_bmc) {
         None
     } else if cluster.has_two_links() && (is_attended || options.second_address.is_some()) {
         Some(Choice::Use)
@@ -51,17 +54,20 @@ pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -
         wait_until_armed(socket);
         return Ok(());
     };
-    let (edits, done) = if choice == Choice::AcceptRisk {
+    if choice != Choice::AcceptRisk {
+        console.print_now(&explanation(&cluster))?;
+    }
+    let uses_watchdog = match choice {
+        Choice::Ask => ask(console)?,
+        _ => choice == Choice::Use,
+    };
+    let (edits, done) = if uses_watchdog {
+        (use_watchdog(&cluster), "The watchdog is set up. To undo that: belay fence-device fallback none")
+    } else {
         (
             accept_bmc_only(&cluster),
             "If a host loses power together with its BMC, its VMs stay down until you run: belay ack-fence",
         )
-    } else {
-        console.print_now(&explanation(&cluster))?;
-        if choice == Choice::Ask && !confirmed("Use the watchdog on all hosts?", console)? {
-            return Ok(());
-        }
-        (use_watchdog(&cluster), "The watchdog is set up. To undo that: belay fence-device fallback none")
     };
     // Fetch the configuration again, because another host may have joined while the administrator was reading.
     match ActiveConfig::ask(socket)?
@@ -77,6 +83,18 @@ pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -
             Err(Failure::of(
                 "this host is a member, but the choice about the watchdog was not stored: see belay fence-device fallback --help",
             ))
+        }
+    }
+}
+
+/// Either answer is stored, so a typing error must not count as one.
+fn ask(console: &mut Console) -> Result<bool, Failure> {
+    loop {
+        let answer = console.ask_for("Use the watchdog on all hosts, as recommended? [Y/n] ", false)?;
+        match answer.trim().to_ascii_lowercase().as_str() {
+            "" | "y" | "yes" => return Ok(true),
+            "n" | "no" => return Ok(false),
+            _ => {}
         }
     }
 }

@@ -14,8 +14,8 @@ pub(in crate::belay) enum Fallback {
     #[command(after_help = "\
 This takes effect with three or more hosts. A host that has no watchdog device
 loads a driver for one. If the cluster network fails for longer than
-watchdog_timeout, all hosts reset themselves, which kills all VMs. To avoid
-that, give corosync two links on separate switches.
+ride_out, all hosts reset themselves, which kills all VMs. With one corosync
+link, the command sets ride_out to 5 minutes, so that the switch can reboot.
 
 Example:
   belay fence-device fallback watchdog")]

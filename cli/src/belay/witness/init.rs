@@ -62,7 +62,8 @@ pub(super) fn run(
     if options.vote || cluster.voting_witness().is_some() {
         vote::check(cluster, &status, &path)?;
     }
-    let lacks_watchdog = options.watchdog && cluster.fence_daemon.watchdog != WatchdogUse::Always;
+    let lacks_watchdog =
+        options.watchdog && !matches!(cluster.fence_daemon.watchdog, WatchdogUse::Always | WatchdogUse::Fallback);
     let gets_vote = options.vote && (cluster.tie_breaker().is_none() || lacks_watchdog);
     let works = |id| status.witnesses.iter().any(|it| it.id == id && it.shared && !it.writers.is_empty());
     let consequences = if gets_vote { vote::consequences(cluster, options.watchdog) } else { String::new() };

@@ -2,12 +2,14 @@
 
 use crate::shared::config::change::{ActiveConfig, apply_change_quietly};
 use crate::shared::config::corosync::hand_written;
+use crate::shared::config::fallback::ride_out;
 use crate::shared::config::witness::give_vote;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::witness::storage;
 use belay_config::Cluster;
 use belay_config::corosync::has_witness_device;
 use belay_config::model::WitnessUse;
+use belay_proto::Span;
 use belay_proto::control::Status;
 use belay_proto::witness::Fault;
 use std::path::Path;
@@ -58,8 +60,11 @@ pub(super) fn consequences(cluster: &Cluster, arms_watchdogs: bool) -> String {
          must not depend on one of the hosts.\n"
     );
     if arms_watchdogs {
-        text += "A host that loses a tie will reset itself. If the network and the storage fail at the same moment, all \
-                 hosts will reset themselves.\n";
+        text += &format!(
+            "A host that loses a tie will reset itself. If the network and the storage both fail for more than {}, all \
+             hosts will reset themselves.\n",
+            ride_out(cluster, true)
+        );
     }
     text
 }
@@ -70,7 +75,8 @@ pub(super) fn turn_on(socket: &Path, arms_watchdogs: bool, console: &mut Console
     console.print("The witness has a vote. If half of the hosts are lost, it lets exactly one half go on.\n")?;
     let cluster = ActiveConfig::ask(socket)?.cluster;
     if cluster.nodes.keys().any(|host| cluster.uses_watchdog(*host)) {
-        let timeout = cluster.fence_daemon.watchdog_timeout;
+        let settings = &cluster.fence_daemon;
+        let timeout = Span(settings.watchdog_timeout.0 + settings.ride_out.unwrap_or_default().0);
         console.print(&format!("A host on the other side resets itself after {timeout}, if it has a watchdog.\n"))?;
     } else {
         console.print("To survive a host that loses power with its BMC, repeat this command with --watchdog.\n")?;

@@ -5,9 +5,9 @@
 //! because a reload would drop the runtime rules of other programs. For the same reason they name ports and not Belay's
 //! service, which the runtime configuration knows only after a reload.
 
-use super::network::Network;
 use super::ports::Opening;
 use super::rules::{Difference, Rule, run};
+use crate::shared::network::Network;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,8 @@
 //! An invitation is a file that is named after its port, names a source, and is locked while `belay invite` runs. That
 //! command usually ends with Ctrl-C. The kernel releases the lock however it ends, and the service then closes the port.
 
-use super::network::Network;
 use super::ports::{Opening, Ports};
+use crate::shared::network::Network;
 use nix::fcntl::{Flock, FlockArg};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};

@@ -9,7 +9,6 @@
 
 mod firewalld;
 mod locks;
-pub(crate) mod network;
 mod ports;
 mod rules;
 mod ufw;
@@ -20,9 +19,9 @@ use crate::shared::config::findings;
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
+use crate::shared::network::Network;
 use crate::shared::paths::{cluster_conf, default_socket};
 use belay_system::addresses_in_time;
-use network::Network;
 use nix::fcntl::Flock;
 use ports::Opening;
 use rules::{Difference, Rule};

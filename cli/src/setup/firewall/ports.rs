@@ -1,6 +1,6 @@
 //! Derives from the cluster's configuration which ports this host must open, and to which addresses.
 
-use super::network::Network;
+use crate::shared::network::Network;
 use belay_config::model::{KnownAgent, Node, libvirt_uri};
 use belay_config::{Cluster, corosync};
 use std::collections::BTreeSet;

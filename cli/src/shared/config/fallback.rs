@@ -14,12 +14,35 @@ use belay_proto::Span;
 /// a restart of `belayd` that takes as long as the default `daemon_grace`.
 const TIMEOUT: Span = Span::seconds(30);
 
-/// The watchdog timeout to configure. The current one is kept if the administrator has set it, or if the failover of
-/// some host already relies on the watchdog.
-fn timeout(cluster: &Cluster) -> Span {
-    let present = cluster.fence_daemon.watchdog_timeout;
+/// A managed switch reboots within this time.
+const SWITCH_REBOOT: Span = Span::seconds(300);
+/// The storage under a tie-breaker fails over within this time, when a controller loses power together with a host.
+const STORAGE_FAILOVER: Span = Span::seconds(60);
+/// The `silent_grace` of a new cluster. A cable is plugged in again within this time.
+pub(crate) const SILENT_GRACE: Span = Span::seconds(10);
+
+/// The watchdog timeout to configure. The current one is kept if the administrator has set it, if the failover of some
+/// host already relies on the watchdog, or with a tie-breaker, which has its own default.
+fn timeout(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
     let is_in_use = cluster.nodes.keys().any(|node| cluster.uses_watchdog(*node));
-    if is_in_use || present != FenceDaemon::default().watchdog_timeout { present } else { TIMEOUT }
+    let is_set = cluster.fence_daemon.watchdog_timeout != FenceDaemon::default().watchdog_timeout;
+    (!is_in_use && !is_set && !has_tie_breaker).then_some(TIMEOUT)
+}
+
+/// The ride-out time that suits a cluster with watchdogs.
+///
+/// With fence devices it delays a failover only if they fail, so it can be long enough for the only switch to reboot.
+pub(crate) fn recommended_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
+    if cluster.nodes.values().all(|node| !node.methods.is_empty()) && !cluster.has_two_links() {
+        Some(SWITCH_REBOOT)
+    } else {
+        has_tie_breaker.then_some(STORAGE_FAILOVER)
+    }
+}
+
+/// The ride-out time once [`use_watchdog`] has been applied.
+pub(crate) fn ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Span {
+    cluster.fence_daemon.ride_out.or_else(|| recommended_ride_out(cluster, has_tie_breaker)).unwrap_or_default()
 }
 
 fn settings(pairs: &[(&str, &str)]) -> Vec<Edit> {
@@ -28,7 +51,16 @@ fn settings(pairs: &[(&str, &str)]) -> Vec<Edit> {
 
 /// The edits that enable the watchdog as a fallback for when the fence devices fail.
 pub(crate) fn use_watchdog(cluster: &Cluster) -> Vec<Edit> {
-    settings(&[("watchdog", "fallback"), ("watchdog_timeout", &timeout(cluster).to_string()), ("bmc_only", "")])
+    use_watchdog_if(cluster, cluster.tie_breaker().is_some())
+}
+
+/// The same, for a cluster that may get its tie-breaker in the same change.
+pub(super) fn use_watchdog_if(cluster: &Cluster, has_tie_breaker: bool) -> Vec<Edit> {
+    let ride_out =
+        if cluster.fence_daemon.ride_out.is_none() { recommended_ride_out(cluster, has_tie_breaker) } else { None };
+    let times = [("watchdog_timeout", timeout(cluster, has_tie_breaker)), ("ride_out", ride_out)];
+    let times = times.into_iter().filter_map(|(name, time)| Some(settings(&[(name, &time?.to_string())])));
+    settings(&[("watchdog", "fallback"), ("bmc_only", "")]).into_iter().chain(times.flatten()).collect()
 }
 
 /// The edits that record that the administrator accepts the risk, and undo [`use_watchdog`].
@@ -37,21 +69,25 @@ pub(crate) fn accept_bmc_only(cluster: &Cluster) -> Vec<Edit> {
     if cluster.fence_daemon.watchdog == WatchdogUse::Fallback {
         pairs.push(("watchdog", ""));
         pairs.extend((cluster.fence_daemon.watchdog_timeout == TIMEOUT).then_some(("watchdog_timeout", "")));
+        let is_default = matches!(cluster.fence_daemon.ride_out, Some(SWITCH_REBOOT | STORAGE_FAILOVER));
+        pairs.extend(is_default.then_some(("ride_out", "")));
     }
     settings(&pairs)
 }
 
 /// Explains to the administrator what the watchdog fallback does in this cluster, and which risk it adds.
 pub(crate) fn explanation(cluster: &Cluster) -> String {
-    let timeout = timeout(cluster);
+    let has_tie_breaker = cluster.tie_breaker().is_some();
+    let timeout = timeout(cluster, has_tie_breaker).unwrap_or(cluster.fence_daemon.watchdog_timeout);
+    let timeout = Span(timeout.0 + ride_out(cluster, has_tie_breaker).0);
     let risk = if cluster.has_two_links() {
         "Keep corosync's two links on separate switches: if both fail for that long, all\nhosts reset themselves."
     } else {
-        "corosync has only one link here. If its switch is down for that long, as during a\n\
-         reboot, ALL hosts reset themselves with their VMs. A second link or a bond across\n\
-         two switches prevents that, and so does belay disarm before planned work."
+        "corosync has only one link here. If its switch is down for longer than that, ALL\n\
+         hosts reset themselves with their VMs. A second link or a bond across two\n\
+         switches prevents that, and so does belay disarm before planned work."
     };
-    let later = if cluster.nodes.len() < 3 && cluster.tie_breaker().is_none() {
+    let later = if cluster.nodes.len() < 3 && !has_tie_breaker {
         "The watchdog is armed only once the cluster has three hosts or a tie-breaker.\n"
     } else {
         ""

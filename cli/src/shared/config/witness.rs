@@ -1,6 +1,7 @@
 //! Changes of `<witness>` in `cluster.conf`, and of the settings that its vote replaces.
 
 use super::edits::set;
+use super::fallback::use_watchdog_if;
 use belay_config::Cluster;
 use belay_config::edit::{Edit, Subject};
 
@@ -19,7 +20,7 @@ pub(crate) fn give_vote(cluster: &Cluster, arms_watchdogs: bool) -> Vec<Edit> {
         all.extend(of(&Subject::Cman, &[("two_node", ""), ("expected_votes", "")]));
     }
     if arms_watchdogs {
-        all.extend(of(&Subject::FenceDaemon, &[("watchdog", "always"), ("watchdog_timeout", "")]));
+        all.extend(use_watchdog_if(cluster, true));
     }
     all
 }

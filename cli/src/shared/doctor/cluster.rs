@@ -2,7 +2,7 @@
 //! cluster: fencing, spare capacity and alarms.
 
 use super::problem::{DoctorReport, Problem, fine, subject, subject_of_services};
-use super::{migrations, this_host};
+use super::{advice, migrations, this_host};
 use crate::shared::checks::{self, command, names, several};
 use crate::shared::config::quorum;
 use crate::shared::console::Failure;
@@ -88,7 +88,7 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
     }
     let host = status.members.iter().find(|member| member.local).map(|member| member.name.clone());
     let quorum = with_absent_hosts(&status).or_else(|| with_all_hosts(&status, &state, all_fail_over));
-    Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, quorum })
+    Ok(DoctorReport { host: host.unwrap_or_default(), problems, fine, advice: advice::of_cluster(&state), quorum })
 }
 
 /// Groups the problems by subject, in order of first appearance. Several kinds of findings share a subject, which

@@ -3,6 +3,7 @@
 //! The command starts a round of checks, in which all hosts check themselves and each other, and adds the checks of the
 //! cluster as a whole. If the daemon does not answer, it examines only this host.
 
+mod advice;
 mod cluster;
 mod migrations;
 mod packets;

@@ -151,6 +151,8 @@ pub(crate) struct DoctorReport {
     pub(crate) problems: Vec<Problem>,
     /// What was checked without a finding.
     pub(crate) fine: Vec<&'static str>,
+    /// Recommended changes of `cluster.conf`, which do not count as problems.
+    pub(crate) advice: Vec<String>,
     /// A sentence on how many host failures the cluster can tolerate.
     pub(crate) quorum: Option<String>,
 }
@@ -158,7 +160,7 @@ pub(crate) struct DoctorReport {
 impl DoctorReport {
     /// A report about this host alone, for when the daemon has not answered.
     pub(crate) fn of_this_host(problems: Vec<Problem>) -> Self {
-        Self { host: host_name(), problems, fine: Vec::new(), quorum: None }
+        Self { host: host_name(), problems, fine: Vec::new(), advice: Vec::new(), quorum: None }
     }
 
     pub(crate) fn status(&self) -> u8 {
@@ -167,6 +169,9 @@ impl DoctorReport {
 
     pub(crate) fn screen(&self) -> String {
         let mut end = String::new();
+        if !self.advice.is_empty() {
+            let _ = writeln!(end, "recommended, with belay config edit\n  {}\n", self.advice.join("\n  "));
+        }
         if !self.fine.is_empty() {
             let _ = writeln!(end, "No problems found in: {}.", self.fine.join(", "));
         }

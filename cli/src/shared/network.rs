@@ -1,4 +1,4 @@
-//! An IP network, or a single address, to which a port is opened.
+//! An IP network, or a single address.
 
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
@@ -10,7 +10,7 @@ use std::str::FromStr;
 /// that form, so a rule that is read back equals the one that was added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Network {
-    pub(super) address: IpAddr,
+    pub(crate) address: IpAddr,
     prefix: u32,
 }
 
@@ -28,12 +28,12 @@ impl Network {
         Some(Self { address, prefix })
     }
 
-    pub(super) fn single(address: IpAddr) -> Self {
+    pub(crate) fn single(address: IpAddr) -> Self {
         Self { address, prefix: bits(address) }
     }
 
     /// The network of the interface that has this address.
-    pub(super) fn around(own: IpAddr) -> Option<Self> {
+    pub(crate) fn around(own: IpAddr) -> Option<Self> {
         let ip = |it: SockaddrStorage| -> Option<IpAddr> {
             it.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| it.as_sockaddr_in6().map(|it| it.ip().into()))
         };
@@ -45,7 +45,7 @@ impl Network {
         Self::new(own, prefix)
     }
 
-    pub(super) fn overlaps(self, other: Self) -> bool {
+    pub(crate) fn overlaps(self, other: Self) -> bool {
         let prefix = self.prefix.min(other.prefix);
         Self::new(self.address, prefix) == Self::new(other.address, prefix)
     }

@@ -1,0 +1,66 @@
+//! Settings that a new cluster gets, and that an upgrade does not add because each has a price.
+//!
+//! They are no problems, so they leave the exit status of `belay doctor` as it is.
+
+use crate::shared::config::fallback::{SILENT_GRACE, recommended_ride_out};
+use crate::shared::second_link::SecondLink;
+use belay_config::Cluster;
+use belay_engine::state::State;
+
+pub(super) fn of_cluster(state: &State) -> Vec<String> {
+    let second_link = SecondLink::find(state).map(|link| {
+        format!(
+            "all hosts are also in the network {link}. If that has its own switch, add these addresses as <altname>, so that \
+             the cluster keeps working while one switch is down"
+        )
+    });
+    state.config().into_iter().flat_map(|config| of_settings(config)).chain(second_link).collect()
+}
+
+fn of_settings(cluster: &Cluster) -> Vec<String> {
+    let settings = &cluster.fence_daemon;
+    let mut advice = Vec::new();
+    if cluster.nodes.len() > 1 && settings.silent_grace.is_none() {
+        advice.push(format!(
+            "a cable that is out for seconds can get a host fenced. Add silent_grace=\"{SILENT_GRACE}\" to <fence_daemon>, \
+             which delays the failover of a hung host by that time, or \"0\" to keep things as they are"
+        ));
+    }
+    if let Some(time) = recommended_ride_out(cluster, cluster.tie_breaker().is_some())
+        && settings.ride_out.is_none()
+        && cluster.nodes.keys().any(|host| cluster.uses_watchdog(*host))
+    {
+        advice.push(format!(
+            "an outage of the network can make the watchdogs reset all hosts. Add ride_out=\"{time}\" to <fence_daemon>, which \
+             delays a failover by that time if no fence device answers, or \"0\" to keep things as they are"
+        ));
+    }
+    advice
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings_advised(elements: &str) -> Vec<&'static str> {
+        let node = |id| {
+            format!(
+                "<clusternode name='n{id}' nodeid='{id}'><fence><method><device name='d' port='{id}'/></method></fence></clusternode>"
+            )
+        };
+        let text = format!(
+            "<cluster name='c' config_version='1'>{elements}<clusternodes>{}</clusternodes>\
+             <fencedevices><fencedevice name='d' agent='fence_apc'/></fencedevices></cluster>",
+            (1..=3).map(node).collect::<String>()
+        );
+        let advice = of_settings(&belay_config::read("cluster.conf", &text).cluster.unwrap()).concat();
+        ["silent_grace=\"10s\"", "ride_out=\"5m\""].into_iter().filter(|setting| advice.contains(setting)).collect()
+    }
+
+    #[test]
+    fn a_setting_is_recommended_until_the_file_has_any_value_for_it() {
+        assert_eq!(settings_advised(""), ["silent_grace=\"10s\""]);
+        assert_eq!(settings_advised("<totem profile='fast'/><fence_daemon watchdog='fallback'/>"), ["ride_out=\"5m\""]);
+        assert!(settings_advised("<fence_daemon watchdog='fallback' silent_grace='0' ride_out='0'/>").is_empty());
+    }
+}
