@@ -21,6 +21,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("with two links, the third host arms the watchdogs", two_links)
         .scene("a host loses power together with its BMC", power_loss)
         .scene("with one link, join explains the risk and asks", one_link)
+        .scene("join proposes a second link, and stores a refusal of the watchdog", proposes_link)
         .tests()
 }
 
@@ -104,7 +105,30 @@ fn one_link(user: &Session) -> Result<()> {
     first.must("echo '<cluster><fence_daemon watchdog=\"auto\"/></cluster>' | belay config apply /dev/stdin --yes")?;
     // `script` gives the command a terminal. The first two answers accept the address, and decline a second one.
     let on_terminal = format!("script --quiet --return --command '{}' /dev/null", join_command(first, third)?);
-    let said = user.types(third, &on_terminal, &["", "", "y"])?;
+    let said = user.types(third, &on_terminal, &["", "", ""])?;
     ensure!(said.contains("ALL hosts reset themselves") && said.contains("The watchdog is set up"));
+    first.must("belay config show | grep 'ride_out=\"5m\"'")?;
+    all_are_covered(first)
+}
+
+fn proposes_link(user: &Session) -> Result<()> {
+    let (first, third) = (user.lab.host("node1")?, user.lab.host("node3")?);
+    user.watch.migrating("web1");
+    user.types(third, "belay leave", &["y"])?;
+    first.must(
+        r#"EDITOR="sed -i -E 's/<altname [^>]*>//; s/ (watchdog|watchdog_timeout|ride_out)=.[a-z0-9]*.//g'" belay config edit --yes"#,
+    )?;
+    ensure!(first.run("belay doctor")?.stdout.contains("all hosts are also in the network 10.78.0.0/24"));
+    let on_terminal = format!("script --quiet --return --command '{}' /dev/null", join_command(first, third)?);
+    // With two links the watchdog would need no question, so the first join declines the link.
+    let said = user.types(third, &on_terminal, &["", "", "n", "n"])?;
+    ensure!(said.contains("node3: 10.78.0.13") && said.contains("its VMs stay down until you run"));
+    first.must("belay config show | grep 'bmc_only=\"accept\"'")?;
+    user.types(third, "belay leave", &["y"])?;
+    first.must(r#"EDITOR="sed -i 's/ bmc_only=.accept.//'" belay config edit --yes"#)?;
+    let on_terminal = format!("script --quiet --return --command '{}' /dev/null", join_command(first, third)?);
+    ensure!(user.types(third, &on_terminal, &["", "", "y"])?.contains("The watchdog is set up"));
+    let is_up = || third.must("test $(corosync-cfgtool -s | grep -cw connected) = 4").ok();
+    until("both links are up", PATIENCE, is_up)?;
     all_are_covered(first)
 }

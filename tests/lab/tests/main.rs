@@ -70,6 +70,7 @@ fn main() -> ExitCode {
         manual::tests(),
         standstill::tests(),
         dead_bmc::tests(),
+        witness::outages::tests(),
         witness::tests(),
         witness::tie_breaker::tests(),
         blocklist::tests(),

@@ -94,6 +94,7 @@ const ROTATING: &[Group] = &[
     ),
     with_hosts("planned", &["tools"], &["lab/restarts/", "lab/changes/", "lab/vanished_target/"]),
     with_hosts("tie-breaker", &["tools"], &["lab/tie_breaker", "engine/unit/node::replica::claim::"]),
+    Group { reads_documents: true, ..with_hosts("outages", &["tools"], &["lab/outage_"]) },
     with_hosts("guests", &["tools"], &["lab/linux_guests/", "lab/mixed_hardware/", "lab/host_settings/"]),
     Group { reads_documents: true, ..with_hosts("twins", &["tools", "guest-tools"], &["lab/twins/"]) },
     Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },

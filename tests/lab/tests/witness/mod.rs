@@ -4,14 +4,16 @@
 mod device_users;
 mod false_proofs;
 mod hand_over;
+pub(crate) mod outages;
 mod storage;
 pub(crate) mod tie_breaker;
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, device, expect, until};
+use belay_lab::{Guest, Host, device, disk, expect, until};
 use libtest_mimic::Trial;
+use std::path::Path;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -39,15 +41,29 @@ pub(crate) fn tests() -> Vec<Trial> {
     [usual, slow].into_iter().flat_map(Suite::tests).collect()
 }
 
-/// Boots up to four hosts, each with a guest, and an empty LUN.
+/// Boots hosts that soon give up on a lost one, because these scenes are about what follows.
 fn boot_hosts(build: &'static str, count: usize) -> Result<Cluster> {
+    boot_hosts_with(build, count, move |root| {
+        let file = "etc/cluster/cluster.conf";
+        let short = if build == "debug" { r#"<fence_daemon quorum_grace="15s""# } else { "<fence_daemon" };
+        disk::put(root, file, &std::fs::read_to_string(root.join(file))?.replace("<fence_daemon", short))
+    })
+}
+
+/// Boots up to four hosts, each with a guest, and an empty LUN. `prepare` changes the disk of each host.
+fn boot_hosts_with(
+    build: &'static str,
+    count: usize,
+    prepare: impl Fn(&Path) -> Result<()> + Copy + Send + 'static,
+) -> Result<Cluster> {
     let hosts = ["h1", "h2", "h3", "h4"].map(|name| (name, "off"));
     let guests = ["web1", "web2", "web3", "web4"].map(Guest::new);
     Cluster::boot_after(build, &hosts[..count], &guests[..count], |lab| {
         let folder = tempfile::tempdir()?;
         let lun = folder.path().join(device::FILE);
         std::fs::File::create(&lun)?.set_len(8 << 20)?;
-        lab.share(&lun)
+        lab.share(&lun)?;
+        lab.hosts().iter().try_for_each(|host| lab.with_disk(&host.name, prepare))
     })
 }
 

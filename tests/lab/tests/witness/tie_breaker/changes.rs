@@ -119,7 +119,7 @@ pub(super) fn lun(cluster: &Cluster) -> Result<()> {
 }
 
 /// Puts the packages of this build on the shared storage, and returns the command that installs them.
-fn upgrade_command(cluster: &Cluster) -> Result<String> {
+pub(crate) fn upgrade_command(cluster: &Cluster) -> Result<String> {
     package_files("debug")?.iter().try_for_each(|package| cluster.lab.share(package))?;
     Ok(format!("dpkg --no-triggers --force-unsafe-io --install {SHARED}/*.deb"))
 }

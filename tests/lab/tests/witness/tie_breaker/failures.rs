@@ -41,6 +41,7 @@ pub(super) fn dead_bmc(cluster: &Cluster) -> Result<()> {
     let [first, second] = hosts(cluster)?;
     let vm = guest_on(cluster, second)?;
     [first, second].into_iter().try_for_each(|host| watchdog::add_device(host, 10))?;
+    cluster.configure(first, "s/<fence_daemon/& ride_out=\"0\"/")?;
     eprint!("{}", first.must(&format!("belay witness init --vote --watchdog {SHARED} --yes"))?);
     shows(first, EVENTS, "h1 resets itself")?;
     shows(first, EVENTS, "h2 resets itself")?;
@@ -62,7 +63,7 @@ pub(super) fn dead_bmc(cluster: &Cluster) -> Result<()> {
     ensure!(cluster.processes()? == before, "a guest was touched");
     first.must("test ! -e /run/fired").context("the winner's watchdog has fired")?;
     bring_back(cluster, second)?;
-    cluster.configure(first, "s/ watchdog=\"always\"//")
+    cluster.configure(first, "s/ watchdog=\"fallback\"//; s/ ride_out=\"0\"//")
 }
 
 /// Corosync accepts only one quorum device, so a registration that stayed would shut out `corosync-qdevice` later.

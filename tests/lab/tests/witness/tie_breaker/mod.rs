@@ -11,6 +11,7 @@ use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
 use belay_lab::{Host, expect, released};
+pub(super) use changes::upgrade_command;
 use libtest_mimic::Trial;
 use serde_json::Value;
 
