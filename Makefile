@@ -145,7 +145,7 @@ bench-hosts: ## real corosync: a cold start, a reload, the loss of four hosts, a
 	$(if $(BENCH_FORMER),,tests/release/build packages $(lastword $(RELEASES)))
 	BENCH_FORMER='$(abspath $(or $(BENCH_FORMER),$(BUILT)/released/$(lastword $(RELEASES))))' $(BUILT)/release/belay-benches hosts
 bench-peers: ## Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md
-## VMS='1 6': these sizes. PARTS=vms, services, drain, storage or witness: one part. ADD=1 keeps the earlier measurements
+## VMS='1 6': these sizes. PARTS=vms, services, drain, storage, witness or outages: one part. ADD=1 keeps the earlier measurements
 	@packaging/install-prerequisites peers
 	@$(MAKE) --no-print-directory build
 	$(CARGO) run --quiet --locked --package belay-peers -- $(addprefix --part ,$(PARTS)) $(if $(filter-out 0 no,$(ADD)),--add) $(VMS)

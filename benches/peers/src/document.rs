@@ -38,6 +38,7 @@ const SERVICES: &str = "\n## A service\n";
 const DRAIN: &str = "\n## Emptying a host\n";
 const STORAGE: &str = "\n## Until the guest writes again\n";
 const WITNESS: &str = "\n## The cost of the witness\n";
+const OUTAGES: &str = "\n## With each manager's own defaults\n";
 
 /// Writes the part about VMs from all measurements.
 pub(crate) fn write(measurements: &Measurements) -> Result<()> {
@@ -60,17 +61,21 @@ pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
 }
 
 fn with_part(page: &str, part: Part, text: &str) -> String {
-    let (page, witness) = page.split_at(page.find(WITNESS).unwrap_or(page.len()));
-    let (page, storage) = page.split_at(page.find(STORAGE).unwrap_or(page.len()));
-    let (page, drain) = page.split_at(page.find(DRAIN).unwrap_or(page.len()));
-    let (vms, services) = page.split_at(page.find(SERVICES).unwrap_or(page.len()));
-    match part {
-        Part::Vms => format!("{text}{services}{drain}{storage}{witness}"),
-        Part::Services => format!("{vms}{SERVICES}\n{text}{drain}{storage}{witness}"),
-        Part::Drain => format!("{vms}{services}{DRAIN}\n{text}{storage}{witness}"),
-        Part::Storage => format!("{vms}{services}{drain}{STORAGE}\n{text}{witness}"),
-        Part::Witness => format!("{vms}{services}{drain}{storage}{WITNESS}\n{text}"),
+    let parts = [
+        (Part::Outages, OUTAGES),
+        (Part::Witness, WITNESS),
+        (Part::Storage, STORAGE),
+        (Part::Drain, DRAIN),
+        (Part::Services, SERVICES),
+    ];
+    // Take the parts off the end of the page, one by one.
+    let (mut rest, mut later) = (page, String::new());
+    for (its, heading) in parts {
+        let (before, old) = rest.split_at(rest.find(heading).unwrap_or(rest.len()));
+        later = if its == part { format!("{heading}\n{text}{later}") } else { format!("{old}{later}") };
+        rest = before;
     }
+    format!("{}{later}", if part == Part::Vms { text } else { rest })
 }
 
 fn table(measurements: &Measurements) -> String {

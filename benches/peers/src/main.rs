@@ -6,6 +6,7 @@ mod document;
 mod drain;
 mod machine;
 mod measurements;
+mod outages;
 mod pacemaker;
 mod scenes;
 mod services;
@@ -51,16 +52,14 @@ enum Part {
     Drain,
     Storage,
     Witness,
+    Outages,
 }
 
 fn main() -> Result<()> {
     let options = Options::parse();
     let is_wanted = |part| options.part.is_empty() || options.part.contains(&part);
     let is_trial = options.build.is_some();
-    ensure!(
-        !is_trial || !options.part.contains(&Part::Vms),
-        "--build is only for the parts services, drain, storage and witness"
-    );
+    ensure!(!is_trial || !options.part.contains(&Part::Vms), "--build is not for the part vms");
     if is_wanted(Part::Vms) && !is_trial {
         measure_vms(&options)?;
     }
@@ -71,6 +70,7 @@ fn main() -> Result<()> {
         (Part::Drain, drain::measure),
         (Part::Storage, storage::measure),
         (Part::Witness, witness::measure),
+        (Part::Outages, outages::measure),
     ] {
         if !is_wanted(part) || options.rewrite {
             continue;

@@ -13,6 +13,9 @@ pub(super) fn measure(build: &'static str) -> Result<String> {
     eprintln!("── a BMC that dies with its host");
     let site = Site::boot(Manager::Belay, build, 1, Fencing::Bmc)?;
     site.survivor().must("belay fence-device fallback watchdog --yes")?;
+    // As with two links. With the one that these hosts have, each run would only take five minutes longer.
+    site.survivor()
+        .must("echo '<cluster><fence_daemon ride_out=\"0\"/></cluster>' | belay config apply /dev/stdin --yes")?;
     belay::wait_for_checks(site.survivor())?;
     let times = series(|| {
         site.home().silence_bmc(false)?;

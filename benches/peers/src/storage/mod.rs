@@ -3,7 +3,7 @@
 mod dead_bmc;
 mod many;
 mod watch;
-mod writes;
+pub(crate) mod writes;
 
 use crate::document::{self, Unit};
 use crate::measurements::Manager;

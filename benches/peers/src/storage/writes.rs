@@ -17,7 +17,7 @@ pub(super) fn series(run: impl Fn() -> Result<f64>) -> Result<Vec<f64>> {
 
 /// Does something that makes the guests boot. Returns for each one the seconds from then until it has written to its
 /// disk.
-pub(super) fn first_writes(lab: &Lab, vms: &[String], action: impl FnOnce() -> Result<()>) -> Result<Vec<f64>> {
+pub(crate) fn first_writes(lab: &Lab, vms: &[String], action: impl FnOnce() -> Result<()>) -> Result<Vec<f64>> {
     let boots = vms.iter().map(|vm| lab.boots(vm)).collect::<Result<Vec<_>>>()?;
     let (mut times, began) = (vec![None; vms.len()], Instant::now());
     action()?;
