@@ -112,8 +112,12 @@ impl State {
     pub(in crate::state) fn grant_grace(&mut self, node: NodeId) {
         let Self { context, membership, fencing, services, .. } = self;
         let Some(record) = membership.get(node) else { return };
-        let has_vms = services.on(node).any(|(name, it)| !name.is_resource_group() && it.may_have_copy_on(node))
-            || !record.unmanaged.domains.is_empty();
+        let runs_vms = |(host, its): (NodeId, &NodeRecord)| {
+            services.on(host).any(|(name, it)| !name.is_resource_group() && it.may_have_copy_on(host))
+                || !its.unmanaged.domains.is_empty()
+        };
+        // With `two_node`, the host that waits less survives, so both must wait for each other or neither.
+        let has_vms = if context.two_node() { membership.iter().any(runs_vms) } else { runs_vms((node, record)) };
         // An attempt that has begun while the host was in the ring may be the reason why it has left.
         let is_being_fenced = fencing.victim(node).is_some_and(|victim| fencing.attempts(node) >= victim.first_attempt);
         if context.has(FeatureGate::LostHostsGetTime)
