@@ -26,6 +26,7 @@ pub enum Excuse {
     StopDuringPartition,
     FrozenVmStartedUnseen,
     LateCause,
+    FencerMissedAnswer,
     AnswerExpired,
     UnreadableAfterHang,
     // Belay accepts it.

@@ -8,6 +8,8 @@ use crate::checks::excuses::Excuse;
 use crate::shape::domain_of;
 use crate::sim::Sim;
 use crate::world::hypervisor::SimDomain;
+use belay_engine::node::HUNG_AFTER_MS;
+use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeState;
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::{NodeId, OwnershipEpoch, ServiceName};
@@ -243,6 +245,18 @@ impl Sim {
             || abandoned.any(|(id, _)| states().any(|state| state.knows_request(id) && state.answer_to(id).is_none()))
     }
 
+    /// Whether a request to fence the victim is still open in this state, although other members have answered it.
+    ///
+    /// A member that has stalled for a moment learns only from corosync that the others have gone on without it. Until then
+    /// no program could tell that from a ring that works, so it may still run an agent for the request.
+    fn has_missed_answer(&self, state: &State, victim: NodeId) -> bool {
+        let wanted = Request::Cluster(ClusterRequest::Fence { node: victim });
+        let mut requests = self.facts.requests.iter().filter(|(_, asked)| asked.request == wanted);
+        requests.any(|(id, asked)| {
+            state.knows_request(id) && state.answer_to(id).is_none() && asked.answered_ms + HUNG_AFTER_MS > self.now
+        })
+    }
+
     /// Checks that only the assigned member fences a host, and not before `daemon_grace` has passed (S11).
     ///
     /// The grace period applies to a host that is alive without its daemon, or has announced its absence. It does not
@@ -264,6 +278,7 @@ impl Sim {
             && !self.has_lost_its_grace(host, victim, grace)
             && !self.is_to_be_fenced_on_request(victim)
             && state.node(victim).is_none_or(|node| node.hanging_storage.fencing_decided().is_none())
+            && !self.excuse(Excuse::FencerMissedAnswer, self.has_missed_answer(state, victim))
         {
             let what = format!("node{victim} lives and its daemon is away for {away} only, but node{host} fences it");
             self.report_violation("S11", what);

@@ -6,8 +6,10 @@
 
 use crate::checks::excuses::Excuse;
 use crate::sim::{Host, Sim};
+use crate::world::daemon::Daemon;
 use crate::world::resource_orders::Stage;
 use belay_proto::NodeId;
+use belay_proto::alarm::AlarmKind;
 use belay_proto::entry::{ClusterRequest, Request};
 
 /// Within this time, Belay must notice that a fault has cleared, and cancel the fencing that it caused.
@@ -48,7 +50,12 @@ impl Sim {
     /// tell.
     fn is_known_as_healthy(&self, host: NodeId) -> bool {
         let Some(own) = self.hosts.get(&host).filter(|h| self.is_healthy(h)) else { return false };
-        let healthy = self.hosts.values().filter(|h| h.group == own.group && self.is_healthy(h));
+        // A host that has lost its state must not vote until a majority of the others has given it the state again.
+        let has_lost_state = |daemon: &Daemon| {
+            daemon.node.status(self.now_of(host)).alarm_details.iter().any(|alarm| alarm.is(AlarmKind::HostLostState))
+        };
+        let votes_with_it = |h: &&Host| h.group == own.group && !h.daemon.as_ref().is_some_and(has_lost_state);
+        let healthy = self.hosts.values().filter(|h| self.is_healthy(h)).filter(votes_with_it);
         let votes = |h: &Host| self.shape.votes.get(&h.id).copied().unwrap_or(1);
         healthy.map(votes).sum::<u32>() * 2 > self.hosts.values().map(votes).sum()
     }
