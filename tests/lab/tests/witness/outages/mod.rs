@@ -79,8 +79,10 @@ fn add_watchdog(root: &Path, timeout_seconds: u32) -> Result<()> {
 
 /// Waits until the others rely on the watchdog of this host with this time.
 fn is_armed(host: &Host, time: &str) -> Result<()> {
-    let last = format!("{EVENTS} | grep '{0} resets itself\\|{0} is back after\\|{0} joined' | tail -1", host.name);
-    shows(host, &last, &format!("fires after {time}\n"))
+    shows(host, &format!("{EVENTS} | grep '{} resets itself' | tail -1", host.name), &format!("fires after {time}\n"))?;
+    // That event may be from before the watchdog was last disarmed.
+    let last = format!("journalctl -b -u belayd | grep 'is disarmed$\\|{} resets itself' | tail -1", host.name);
+    shows(host, &last, "resets itself")
 }
 
 /// Lets Belay write `corosync.conf`, as it does in a cluster from `belay init`.

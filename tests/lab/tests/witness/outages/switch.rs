@@ -21,9 +21,13 @@ pub(super) fn set_up(cluster: &Cluster) -> Result<()> {
     if hosts.len().is_multiple_of(2) {
         eprint!("{}", hosts[0].must(&format!("belay witness init --vote --watchdog {SHARED} --yes"))?);
     }
-    // The vote keeps the timeout that four hosts have had before.
-    hosts.iter().try_for_each(|host| is_armed(host, if hosts.len() == 2 { "5m10s" } else { "5m30s" }))?;
+    are_armed(hosts)?;
     settled(cluster)
+}
+
+fn are_armed(hosts: &[Host]) -> Result<()> {
+    // The vote keeps the timeout that four hosts have had before.
+    hosts.iter().try_for_each(|host| is_armed(host, if hosts.len() == 2 { "5m10s" } else { "5m30s" }))
 }
 
 /// Half of the ports come back first, or two of three.
@@ -31,6 +35,7 @@ pub(super) fn reboots(cluster: &Cluster, takes_storage: bool) -> Result<()> {
     let outage = Duration::from_secs(std::env::var("OUTAGE").map_or(Ok(70), |seconds| seconds.parse())?);
     let hosts = cluster.lab.hosts();
     let hang = |hosts: &[Host], hangs| hosts.iter().try_for_each(|host| host.hang_storage(hangs && takes_storage));
+    are_armed(hosts)?;
     let (before, began) = (Lives::of(cluster)?, Instant::now());
     hosts.iter().try_for_each(Host::cut_link)?;
     hang(hosts, true)?;
