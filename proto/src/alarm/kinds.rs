@@ -267,7 +267,8 @@ Host {
         "The host has crashed at least twice within a day. Its VMs stay, but [for 2 hours, or 24 hours after a further \
          crash](host-health.md#when-vms-migrate-back), Belay places a VM there only if no healthier host can take it. Look for the \
          cause at the end of the previous boot's journal, with `journalctl -b -1 -e`. Put the host into standby until it is \
-         repaired, and run `belay node trust` afterwards."
+         repaired, and run `belay node trust` afterwards. If it keeps dropping out of the cluster network instead, Belay migrates its \
+         VMs away. Check its cable, its switch port and `belay timing`."
     TapLoose "tap-loose" "A guest's tap device is detached from its bridge" ["HOST: ip link"]
         "The guest has no network, and Belay could not [reattach the tap device](host-health.md#tap-devices). Repair the bridge, or \
          migrate the VM, so that libvirt creates a new tap device."
