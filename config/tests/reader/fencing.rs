@@ -161,6 +161,18 @@ fn delays_are_read_with_units_and_negative_ones_ignored() {
 }
 
 #[test]
+fn the_times_for_outages_have_limits() {
+    let text = with("<fence_daemon silent_grace='10' ride_out='2h'/>");
+    let daemon = model(&text).fence_daemon;
+    assert_eq!((daemon.silent_grace, daemon.ride_out), (Some(Span::seconds(10)), Some(Span::seconds(1800))));
+    assert_eq!(said(&text), ["warning: a ride_out of 2h is too long: 30m is used"]);
+    let grace = |totem: &str| {
+        model(&with(&format!("<totem {totem}/><fence_daemon silent_grace='10'/>"))).fence_daemon.silent_grace
+    };
+    assert_eq!([grace("profile='fast'"), grace("token='500'")], [Some(Span::ZERO), Some(Span::seconds(10))]);
+}
+
+#[test]
 fn no_debug_output_shows_a_password() {
     let text = with("").replace("port=\"1\"", "port=\"1\" snmp_priv_passwd=\"hidden\" passwd_script=\"/bin/ask\"");
     let reading = belay_config::read("f", &text);

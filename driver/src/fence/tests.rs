@@ -1,4 +1,5 @@
 mod proof;
+mod rounds;
 
 use super::*;
 use crate::Moment;

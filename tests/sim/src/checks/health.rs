@@ -5,8 +5,7 @@
 //! real fault, just before that fault cleared.
 
 use crate::checks::excuses::Excuse;
-use crate::sim::{Host, Sim};
-use crate::world::daemon::Daemon;
+use crate::sim::{Daemon, Host, Sim};
 use crate::world::resource_orders::Stage;
 use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;

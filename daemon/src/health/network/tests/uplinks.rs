@@ -1,4 +1,5 @@
 use super::links;
+use crate::health::network::carrier::CorosyncLinks;
 use crate::health::network::watched::Watched;
 use belay_proto::health::{Network, Uplink};
 use std::time::{Duration, Instant};
@@ -56,4 +57,28 @@ fn a_loss_counts_after_five_seconds_and_a_return_at_once() {
         watched.observe_uplink(seen, now);
         assert_eq!(watched.report(now).map(|report| report.uplink), reported, "{second}");
     }
+}
+
+#[test]
+fn a_loss_of_carrier_is_known_before_it_is_reported() {
+    let (mut watched, now) = (Watched::new(Network::device("br0")), Instant::now());
+    watched.observe_uplink(up(""), now);
+    watched.observe_uplink(down("eno1"), now);
+    assert!(watched.has_no_carrier() && watched.report(now).unwrap().uplink == up(""));
+    watched.observe_uplink(up(""), now);
+    assert!(!watched.has_no_carrier());
+}
+
+#[test]
+fn corosync_has_no_carrier_only_if_all_its_links_are_known_to_be_down() {
+    let own =
+        [("eno1:1".to_owned(), "192.0.2.1".parse().unwrap()), ("eno2".to_owned(), "198.51.100.1".parse().unwrap())];
+    let (one_pulled, both_pulled) =
+        (links(&["eno1 card pulled", "eno2 card"]), links(&["eno1 card pulled", "eno2 card pulled"]));
+    let mut corosync = CorosyncLinks::default();
+    assert!(!corosync.are_down(&own, &both_pulled), "no link is watched");
+    corosync.watch(&["192.0.2.1".to_owned(), "198.51.100.1".to_owned()]);
+    assert!(!corosync.are_down(&[], &both_pulled), "their devices are unknown");
+    assert!(!corosync.are_down(&own, &one_pulled));
+    assert!(corosync.are_down(&[], &both_pulled), "the addresses have gone with the carrier");
 }
