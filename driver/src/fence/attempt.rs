@@ -1,6 +1,6 @@
 //! The interface between the fence driver and its two state machines, `FenceAttempt` and `SwitchOnAttempt`.
 
-use super::{FenceAction, Purpose, Run, RunEnd, RunId, Settings, Silence};
+use super::{FenceAction, NO_ATTEMPT, Purpose, Run, RunEnd, RunId, Settings, Silence};
 use crate::Moment;
 use belay_engine::mutant::{self, Mutant};
 use belay_engine::work::FenceWork;
@@ -98,12 +98,13 @@ impl AttemptContext<'_> {
     ) -> RunId {
         *self.last_run += 1;
         let id = RunId(*self.last_run);
+        let is_check = target.attempt == NO_ATTEMPT && matches!(purpose, Purpose::Status { .. });
         self.out.push(FenceAction::Run(Run {
             id,
             agent: agent.to_owned(),
             arguments,
             within,
-            needs_quorum: matches!(purpose, Purpose::Fence { .. } | Purpose::Unfence { .. })
+            needs_quorum: (is_check || matches!(purpose, Purpose::Fence { .. } | Purpose::Unfence { .. }))
                 && !mutant::is(Mutant::FencingWithoutQuorum),
             purpose,
             silence,

@@ -10,7 +10,8 @@
 //!   machine. `off_during` gives the engine what it needs to check that.
 //!
 //! The result is reported until the replicated state shows it. Monitoring is suspended while a host has to be fenced,
-//! because a device may allow only one session.
+//! because a device may allow only one session. It also waits while this member has no quorum, because the member has
+//! then probably lost its own network, and would blame the devices for that.
 
 use super::attempt::{AttemptContext, AttemptTarget};
 use super::logins::{Logins, Permission, Port, is_refusal};

@@ -163,13 +163,13 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     host.step(device_order(&["good", "bad", "other"], None));
     assert!(host.runs.is_empty(), "the members begin one after the other");
     host.wait(Duration::from_secs(3));
-    host.expect("good status of node2", succeeded());
+    host.expect("good status of node2 with quorum", succeeded());
     for _ in 0..3 {
-        host.expect("bad status of node3", failed());
+        host.expect("bad status of node3 with quorum", failed());
         host.wait(Duration::from_secs(5));
     }
     host.expect("bad metadata of node3", metadata_with_default("reboot"));
-    host.expect("other status of node4", RunEnd::FoundOff);
+    host.expect("other status of node4 with quorum", RunEnd::FoundOff);
     host.wait(Duration::from_secs(5));
     let problem = |node, device: &str, says_off: bool, reason: &str| {
         let (device, reason) = (device.to_owned(), reason.to_owned());
@@ -194,7 +194,7 @@ fn a_fence_device_that_fails_three_times_is_reported_until_the_state_has_it() {
     host.wait(Duration::from_secs(250));
     assert!(host.runs.is_empty() && host.devices.len() == 2);
     host.wait(Duration::from_secs(60));
-    host.expect("good status of node2", succeeded());
+    host.expect("good status of node2 with quorum", succeeded());
 }
 
 const PRESENCE: Presence = Presence { since: belay_proto::Timestamp(7), version: 1 };
@@ -211,11 +211,11 @@ fn off_about_a_member_is_reported_as_soon_as_it_lasts_longer_than_corosync_needs
         let mut host = Host::new();
         host.step(with_node2_as_member(&["a", "slow"]));
         host.wait(Duration::from_secs(3));
-        host.expect("a status of node2", RunEnd::FoundOff);
+        host.expect("a status of node2 with quorum", RunEnd::FoundOff);
         host.wait(Duration::from_secs(12));
         assert!(host.runs.is_empty() && host.devices.is_empty());
         host.wait(Duration::from_secs(1));
-        host.expect("a status of node2", again);
+        host.expect("a status of node2 with quorum", again);
         assert_eq!(Vec::from_iter(host.devices.iter().flatten().map(|it| it.off_during)), reported);
     }
 }
@@ -225,13 +225,13 @@ fn the_device_of_a_host_that_was_off_is_asked_when_that_host_joins() {
     let mut host = Host::new();
     host.step(device_order(&["a"], None));
     host.wait(Duration::from_secs(3));
-    host.expect("a status of node2", RunEnd::FoundOff);
+    host.expect("a status of node2 with quorum", RunEnd::FoundOff);
     host.step(device_order(&["a"], host.devices.first().cloned()));
     host.wait(Duration::from_secs(60));
     assert!(host.runs.is_empty());
     host.step(with_node2_as_member(&["a"]));
     host.wait(Duration::from_secs(3));
-    host.expect("a status of node2", succeeded());
+    host.expect("a status of node2 with quorum", succeeded());
 }
 
 #[test]
@@ -285,12 +285,12 @@ fn a_failed_attempt_reports_the_error_of_each_method() {
 fn a_member_that_only_asks_repeats_that_until_all_devices_of_a_method_say_off() {
     let mut host = Host::new();
     host.list_work(&[FenceWork { only_ask: true, ..work(2, 1, &[&[("psu1", "reboot"), ("psu2", "reboot")]]) }]);
-    host.expect("psu1 status of node2", RunEnd::FoundOff);
-    host.expect("psu2 status of node2", succeeded());
+    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
+    host.expect("psu2 status of node2 with quorum", succeeded());
     assert!(host.runs.is_empty() && host.reported().is_empty());
     host.wait(Duration::from_secs(2));
-    host.expect("psu1 status of node2", RunEnd::FoundOff);
-    host.expect("psu2 status of node2", RunEnd::FoundOff);
+    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
+    host.expect("psu2 status of node2 with quorum", RunEnd::FoundOff);
     assert_eq!(host.reported(), [confirmed_and_on(2, 1, "m1", &[0, 1])]);
 }
 
@@ -626,26 +626,26 @@ fn a_victim_that_is_to_survive_is_switched_off_after_its_head_start_unless_it_is
     };
     let mut host = Host::new();
     host.list_work(std::slice::from_ref(&yields));
-    host.expect("psu1 status of node2", RunEnd::FoundOff);
-    host.expect("psu2 status of node2", RunEnd::FoundOff);
+    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
+    host.expect("psu2 status of node2 with quorum", RunEnd::FoundOff);
     assert_eq!(host.reported(), [(2, 1, FenceOutcome::FoundOff { method: "m1".into() })]);
 
     let mut host = Host::new();
     host.list_work(std::slice::from_ref(&yields));
-    host.expect("psu1 status of node2", succeeded());
+    host.expect("psu1 status of node2 with quorum", succeeded());
     assert_eq!(host.signs, [SignOfLife::PoweredOn { device: "psu1".into() }]);
     host.wait(Duration::from_millis(4999));
     assert!(host.runs.is_empty() && host.reported().is_empty());
     host.wait(Duration::from_millis(1));
     host.expect("psu1 off of node2 with quorum", succeeded());
-    host.expect("psu2 status of node2", succeeded());
+    host.expect("psu2 status of node2 with quorum", succeeded());
     host.expect("psu2 off of node2 with quorum", succeeded());
     assert_eq!(host.reported(), [confirmed(2, 1, "m1")]);
 
     // It comes back in the meantime.
     let mut host = Host::new();
     host.list_work(&[yields]);
-    host.expect("psu1 status of node2", succeeded());
+    host.expect("psu1 status of node2 with quorum", succeeded());
     host.list_work(&[]);
     host.wait(Duration::from_secs(60));
     assert!(host.runs.is_empty() && host.reported().is_empty());
