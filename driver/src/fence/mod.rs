@@ -1,7 +1,7 @@
 //! The fence driver: runs fence agents to make sure that a lost host (the victim) is off or cut off from its storage.
 //!
 //! The driver receives the complete list of victims whenever it changes. It fences them in parallel, so that a slow
-//! device delays only the victims that share it. It carries out each attempt once (`fence_attempt.rs`) and reports one
+//! device delays only the victims that share it. It carries out each attempt once (`fence_attempt/`) and reports one
 //! `FenceOutcome`. It repeats that report for as long as the work is listed, because a proposal can be lost when the
 //! ring changes. If a victim leaves the list, because it has rejoined or an administrator has confirmed that it is off,
 //! the driver stops its agent.

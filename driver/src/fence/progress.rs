@@ -16,6 +16,8 @@ pub(super) struct RoundProgress {
     pub(super) faults: Vec<MethodFault>,
     /// Whether it has left out a method or a device, because nothing could be switched at that time.
     pub(super) has_skipped: bool,
+    /// Whether its query was stopped, so that the next round can begin.
+    pub(super) is_cut_short: bool,
 }
 
 /// The current method.

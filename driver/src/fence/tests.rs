@@ -285,12 +285,12 @@ fn a_failed_attempt_reports_the_error_of_each_method() {
 fn a_member_that_only_asks_repeats_that_until_all_devices_of_a_method_say_off() {
     let mut host = Host::new();
     host.list_work(&[FenceWork { only_ask: true, ..work(2, 1, &[&[("psu1", "reboot"), ("psu2", "reboot")]]) }]);
-    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
-    host.expect("psu2 status of node2 with quorum", succeeded());
+    host.expect("psu1 status of node2", RunEnd::FoundOff);
+    host.expect("psu2 status of node2", succeeded());
     assert!(host.runs.is_empty() && host.reported().is_empty());
     host.wait(Duration::from_secs(2));
-    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
-    host.expect("psu2 status of node2 with quorum", RunEnd::FoundOff);
+    host.expect("psu1 status of node2", RunEnd::FoundOff);
+    host.expect("psu2 status of node2", RunEnd::FoundOff);
     assert_eq!(host.reported(), [confirmed_and_on(2, 1, "m1", &[0, 1])]);
 }
 
@@ -626,26 +626,26 @@ fn a_victim_that_is_to_survive_is_switched_off_after_its_head_start_unless_it_is
     };
     let mut host = Host::new();
     host.list_work(std::slice::from_ref(&yields));
-    host.expect("psu1 status of node2 with quorum", RunEnd::FoundOff);
-    host.expect("psu2 status of node2 with quorum", RunEnd::FoundOff);
+    host.expect("psu1 status of node2", RunEnd::FoundOff);
+    host.expect("psu2 status of node2", RunEnd::FoundOff);
     assert_eq!(host.reported(), [(2, 1, FenceOutcome::FoundOff { method: "m1".into() })]);
 
     let mut host = Host::new();
     host.list_work(std::slice::from_ref(&yields));
-    host.expect("psu1 status of node2 with quorum", succeeded());
+    host.expect("psu1 status of node2", succeeded());
     assert_eq!(host.signs, [SignOfLife::PoweredOn { device: "psu1".into() }]);
     host.wait(Duration::from_millis(4999));
     assert!(host.runs.is_empty() && host.reported().is_empty());
     host.wait(Duration::from_millis(1));
     host.expect("psu1 off of node2 with quorum", succeeded());
-    host.expect("psu2 status of node2 with quorum", succeeded());
+    host.expect("psu2 status of node2", succeeded());
     host.expect("psu2 off of node2 with quorum", succeeded());
     assert_eq!(host.reported(), [confirmed(2, 1, "m1")]);
 
     // It comes back in the meantime.
     let mut host = Host::new();
     host.list_work(&[yields]);
-    host.expect("psu1 status of node2 with quorum", succeeded());
+    host.expect("psu1 status of node2", succeeded());
     host.list_work(&[]);
     host.wait(Duration::from_secs(60));
     assert!(host.runs.is_empty() && host.reported().is_empty());

@@ -11,6 +11,7 @@ use crate::state::fencing::{Attempt, Fencing, Victim, blocklist, switch_on_devic
 use crate::state::membership::Membership;
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Cluster, Device, Node};
+use belay_proto::witness::Pulse;
 use belay_proto::{FeatureGate, NodeId};
 use std::sync::Arc;
 
@@ -20,10 +21,11 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
     let of_victims = fencing.victims().filter_map(|(node, victim)| {
         let both = mutant::is(Mutant::TwoFencers);
         // If an attempt is slow, a second member helps by polling the devices' status (`only_ask`). It never switches
-        // them.
+        // them. A victim that writes its heartbeat is not off, and the queries would only compete for its device.
+        let writes = context.pulse(membership, node) == Some(Pulse::Writes);
         let helps = |attempt: &Attempt| {
             let others = || membership.online().into_iter().find(|id| *id != attempt.by);
-            attempt.slow_at() <= context.time && others() == Some(me) && !victim.answered
+            attempt.slow_at() <= context.time && others() == Some(me) && !victim.answered && !writes
         };
         let attempt = victim.attempt.as_ref().filter(|attempt| attempt.by == me || both || helps(attempt))?;
         let config = context.cluster()?;

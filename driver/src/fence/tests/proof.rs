@@ -107,7 +107,7 @@ fn an_unknown_agent_is_no_problem_if_its_metadata_has_no_status() {
     host.step(device_order(&["mine"], None));
     for _ in 0..3 {
         host.wait(Duration::from_secs(5));
-        host.expect("mine status of node2", failed());
+        host.expect("mine status of node2 with quorum", failed());
     }
     let output = "<resource-agent><actions><action name='off'/></actions></resource-agent>".to_owned();
     host.expect("mine metadata of node2", RunEnd::Succeeded { output });

@@ -15,11 +15,11 @@ fn in_grace(methods: &[&[(&str, &str)]], only_reads: bool) -> FenceWork {
 fn all_methods_are_polled_during_a_grace_period() {
     let mut host = Host::new();
     host.list_work(&[in_grace(BMC_AND_PDU, true)]);
-    for pdu in [succeeded(), succeeded(), RunEnd::FoundOff] {
+    for (pdu, pause) in [(succeeded(), 5), (succeeded(), 10), (RunEnd::FoundOff, 1)] {
         host.expect("fence_ipmilan status of node3", failed());
         host.expect("fence_apc status of node3", pdu);
-        host.wait(Duration::from_secs(4));
-        assert!(host.runs.is_empty(), "a device that fails gets a pause");
+        host.wait(Duration::from_secs(pause - 1));
+        assert!(host.runs.is_empty(), "a device that refuses the login gets longer and longer pauses");
         host.wait(Duration::from_secs(1));
     }
     assert_eq!(host.reported()[0], (3, 1, FenceOutcome::FoundOff { method: "m2".into() }));
@@ -32,7 +32,8 @@ fn the_first_method_switches_even_if_the_grace_period_ends_during_a_later_one() 
     host.list_work(&[in_grace(BMC_AND_PDU, true)]);
     host.expect("fence_ipmilan status of node3", succeeded());
     host.list_work(&[in_grace(BMC_AND_PDU, false)]);
-    host.expect("fence_apc status of node3", succeeded());
+    assert_eq!(host.stopped, [host.runs[0].id], "the first method does not wait for that query");
+    host.expect("fence_apc status of node3", RunEnd::Cancelled);
     host.expect("fence_ipmilan status of node3", succeeded());
     host.expect("fence_ipmilan off of node3 with quorum", succeeded());
 }

@@ -19,15 +19,11 @@
 //! its networks, and has left the corosync ring. The engine passes further restrictions in `FenceChecks`.
 //!
 //! If the victim has an armed watchdog, a timer runs from the beginning of the attempt, in parallel with the methods.
-//! When it expires, the victim must have self-fenced, so the attempt succeeds even if every method has failed. That can
-//! take minutes, so the attempt repeats its round of the methods until then.
+//! When it expires, the victim must have self-fenced, so the attempt succeeds even if every method has failed.
 //!
-//! In three cases a round switches nothing, and only looks for a method whose devices report "off":
-//!
-//! * The victim still has time to return.
-//! * The methods have failed once, and the victim writes its heartbeat while its watchdog runs. It may be riding out the
-//!   reboot of a switch, after which its BMC can be back before its corosync is.
-//! * Another member's attempt is slow, and this member helps it (`only_ask`).
+//! `rounds.rs` says when the attempt only reads the devices, and when it goes through the methods again.
+
+mod rounds;
 
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::power_cycle;
@@ -49,10 +45,6 @@ use std::time::Duration;
 const METADATA_WITHIN: Duration = Duration::from_secs(10);
 /// How long a `status` query without a result may delay the next step, where that step need not wait for it.
 const SHORT_QUERY: Duration = Duration::from_secs(5);
-/// The pause between two rounds of the methods.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
-/// The same after an agent has failed, because each failed login brings a BMC closer to locking its account.
-const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The maximum length, in characters, of a failure reason in the replicated history. The errors of eight methods fit.
 pub(super) const REASON_CHARS: usize = 4000;
 
@@ -104,8 +96,7 @@ pub(super) struct FenceAttempt {
     watchdog: Watchdog,
     /// The watchdog timer has expired, but corosync still lists the victim in the ring.
     awaits_ring: bool,
-    /// All methods have failed once, and the watchdog timer is still running.
-    awaits_watchdog: bool,
+    rounds: rounds::Rounds,
     /// The methods are tried for the first time since the loss or, with `only_ask`, since this member began to poll.
     is_first_round: bool,
     /// The devices that have reported "on".
@@ -125,7 +116,7 @@ impl FenceAttempt {
             may_fence_at: Moment::default(),
             watchdog: Watchdog::NotArmed,
             awaits_ring: false,
-            awaits_watchdog: false,
+            rounds: rounds::Rounds::default(),
             seen_on: BTreeSet::new(),
             round: RoundProgress::default(),
             method: MethodProgress::default(),
@@ -195,42 +186,6 @@ impl FenceAttempt {
         }
     }
 
-    /// Whether no device may be switched at present.
-    fn only_reads(&self) -> bool {
-        let FenceWork { only_ask, checks, .. } = &self.work;
-        *only_ask || checks.only_reads || self.awaits_watchdog && checks.still_writes
-    }
-
-    /// No method is left. The attempt fails, unless there is a reason for another round.
-    fn end_round(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        if !self.only_reads() {
-            if self.round.has_skipped {
-                return self.begin_round(context);
-            }
-            let reason: String = self.round.reasons.join("; ").chars().take(REASON_CHARS).collect();
-            if self.watchdog.due().is_none() {
-                return Some(AttemptEnd::Known(FenceOutcome::Failed { reason, faults: self.round.faults.clone() }));
-            }
-            self.await_watchdog(context, &reason);
-        }
-        let has_failed = self.round.faults.iter().any(|fault| matches!(fault, MethodFault::Device { .. }));
-        self.is_first_round = false;
-        self.stage = Some(Stage::Pauses(context.now + if has_failed { RETRY_AFTER } else { ASK_AGAIN_AFTER }));
-        self.cancelled.then_some(AttemptEnd::Cancelled)
-    }
-
-    fn begin_round(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        (self.round, self.method) = Default::default();
-        self.next_device(context)
-    }
-
-    /// Moves on to the next method, because the current one would have to switch a device.
-    fn skip_method(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        self.round.has_skipped = true;
-        self.method = self.method.next();
-        self.next_device(context)
-    }
-
     fn is_unverified(&self) -> bool {
         self.work.checks.unverified.contains(&self.method.position)
     }
@@ -256,19 +211,6 @@ impl FenceAttempt {
             return self.split_power_cycle(context, call);
         }
         self.fence(context, call)
-    }
-
-    /// From now on, each round is like a new attempt after a failed one.
-    fn await_watchdog(&mut self, context: &mut AttemptContext<'_>, reason: &str) {
-        self.work.may_be_off = false;
-        self.work.checks.was_on |= !self.seen_on.is_empty();
-        if !std::mem::replace(&mut self.awaits_watchdog, true) && !reason.is_empty() {
-            let text = format!(
-                "waiting for the watchdog of {} to reset that host, because its fence methods failed: {reason}",
-                self.work.victim_name
-            );
-            context.log(self.target(), Severity::Error, text);
-        }
     }
 
     /// Completes the attempt when the watchdog timer has expired. An agent that is still running is stopped first,
@@ -354,6 +296,7 @@ impl FenceAttempt {
             self.stage = Some(Stage::QueriesStatus(call, run, context.now));
             return None;
         }
+        self.spare_if_reset_is_near(context.now);
         if self.only_reads() {
             return self.skip_method(context);
         }
@@ -553,6 +496,7 @@ impl Attempt for FenceAttempt {
     }
 
     fn next(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
+        self.rounds.began = context.now;
         self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
         let within = self.work.watchdog.map(Duration::from);
         let within = if mutant::is(Mutant::ResetTooEarly) { within.map(|within| within / 4) } else { within };
@@ -601,8 +545,8 @@ impl Attempt for FenceAttempt {
         if self.awaits_ring && !work.checks.in_ring && self.watchdog.due().is_some() {
             return self.watchdog_expired(context);
         }
-        if only_read && !self.only_reads() && self.stage.take_if(|stage| matches!(stage, Stage::Pauses(_))).is_some() {
-            return self.begin_round(context);
+        if only_read && !self.only_reads() && !matches!(self.stage, Some(Stage::WaitsForRing(_))) {
+            return self.stop_reading(context);
         }
         self.stage.take_if(|stage| matches!(stage, Stage::WaitsForRing(_)) && !work.checks.in_ring)?;
         self.next_device(context)
@@ -669,11 +613,15 @@ impl Attempt for FenceAttempt {
             // is not cached, and the next attempt reads the metadata again.
             (Some(Stage::ReadsMetadata(call, _)), _) => self.fence(context, call),
             (Some(Stage::QueriesStatus(..)), _) if self.cancelled => Some(AttemptEnd::Cancelled),
+            (Some(Stage::QueriesStatus(..)), RunEnd::Cancelled) if self.round.is_cut_short => self.begin_round(context),
             (Some(Stage::QueriesStatus(..) | Stage::Fences(..)), RunEnd::StillAnswers { place }) => {
                 self.fail_as_still_answering(context, place, |method| SignOfLife::Outlived { method })
             }
             (Some(Stage::QueriesStatus(call, ..) | Stage::Fences(call, _)), RunEnd::FoundOff) => {
                 self.device_is_off(context, &call)
+            }
+            (Some(Stage::QueriesStatus(..)), RunEnd::Failed { why, fault }) if self.work.only_ask => {
+                self.device_failed(context, DeviceError::of_run(why, fault))
             }
             (Some(Stage::QueriesStatus(..)), how) if self.work.only_ask => {
                 self.work.checks.was_on |= matches!(how, RunEnd::Succeeded { .. } | RunEnd::FoundAnswering);
