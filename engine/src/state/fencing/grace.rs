@@ -42,8 +42,9 @@ impl Grace {
     /// difference were as long as the survivor's head start, both would be powered off. So their periods end only at
     /// intervals of twice that head start.
     fn end_from(self, config: &Cluster, earliest: Timestamp) -> Timestamp {
-        let shortest = self.lost + config.fence_daemon.silent_grace.unwrap_or_default();
-        let (later, interval) = (earliest.since(shortest), config.fence_daemon.survivor_delay.0.saturating_mul(2));
+        let settings = &config.fence_daemon;
+        let shortest = self.lost + settings.silent_grace.unwrap_or_default().max(settings.post_fail_delay);
+        let (later, interval) = (earliest.since(shortest), settings.survivor_delay.0.saturating_mul(2));
         if config.two_node && later > READ_WITHIN && interval > 0 {
             shortest + Span(later.0.div_ceil(interval).saturating_mul(interval))
         } else {
