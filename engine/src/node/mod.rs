@@ -173,7 +173,7 @@ impl Node {
         if tasks.request_needs_claim(replica, now) {
             replica.ask_for_claim(step);
         }
-        tasks.preference.note_tie(replica, now);
+        tasks.preference.observe(replica, tasks.health.carrier, now);
         replica.contest(step, |replica, half| tasks.claim_delay_ms(replica, half, now));
 
         // The configuration. A host that was removed begins to leave here, before it takes another request.

@@ -91,8 +91,8 @@ impl Node {
         }
         let awaits_carrier =
             self.replica.half().is_some_and(|half| self.tasks.awaits_carrier(&self.replica, &half, now));
-        let carrier =
-            awaits_carrier.then(|| "its network has no link, so it leaves the witness to the other half".to_owned());
+        let carrier = awaits_carrier
+            .then(|| "its network has lost its link, so it leaves the witness to the other half".to_owned());
         let reset = self
             .tasks
             .lease

@@ -121,8 +121,8 @@ impl Watcher {
         while let Ok(has_orders) = orders.has_changed() {
             if has_orders {
                 self.orders = orders.borrow_and_update().clone();
-                self.corosync_links.watch(&self.orders.list.corosync_links);
             }
+            self.corosync_links.watch(&self.orders.list.corosync_links);
             // `|` does not short-circuit, so both refreshes always run.
             if has_orders | self.libvirt.refresh() | self.refresh_links() {
                 self.review(Instant::now());

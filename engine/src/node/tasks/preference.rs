@@ -31,19 +31,26 @@ const NOT_PREFERRED_MS: u64 = 1000;
 const DEAD_UPLINK_MS: u64 = 2000;
 /// A managed switch has rebooted after this time. A longer `ride_out` replaces it.
 const CARRIER_AWAITED: Span = Span::seconds(300);
+/// A switch that boots can show a link for a moment, long before it forwards anything.
+const CARRIER_STEADY_AFTER_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Preference {
     /// Since when this host has been in a half without a term.
     tied_ms: Option<u64>,
+    /// When it has last been without carrier since then.
+    no_carrier_ms: Option<u64>,
 }
 
 impl Preference {
-    pub(crate) fn note_tie(&mut self, replica: &Replica, now: Now) {
+    pub(crate) fn observe(&mut self, replica: &Replica, carrier: Carrier, now: Now) {
         if replica.term_is_open() {
-            self.tied_ms = None;
+            *self = Self::default();
         } else if self.tied_ms.is_none() && replica.is_tied() {
             self.tied_ms = Some(now.mono_ms);
+        }
+        if carrier != Carrier::Present {
+            self.no_carrier_ms = Some(now.mono_ms);
         }
     }
 }
@@ -97,7 +104,7 @@ impl NodeTasks {
             let ride_out = replica.state().config().and_then(|config| config.fence_daemon.ride_out);
             now.ms_since(tied_ms) < CARRIER_AWAITED.max(ride_out.unwrap_or_default()).0
         };
-        self.health.carrier != Carrier::Present
+        self.preference.no_carrier_ms.is_some_and(|at| now.ms_since(at) < CARRIER_STEADY_AFTER_MS)
             && has_time
             && rivals(replica, half, now).any(|id| !self.witness.has_stopped(replica, id, tied_ms))
     }
