@@ -38,3 +38,8 @@ pub(crate) fn state_dir() -> PathBuf {
 pub(crate) fn path_from(variable: &str, default: &str) -> PathBuf {
     std::env::var_os(variable).filter(|path| !path.is_empty()).map_or_else(|| PathBuf::from(default), PathBuf::from)
 }
+
+/// A host uses the DLM only with this file, which makes it wait for Belay's fencing.
+pub(crate) fn uses_dlm() -> bool {
+    std::path::Path::new("/etc/dlm/dlm.conf").exists()
+}

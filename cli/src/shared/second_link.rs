@@ -8,6 +8,7 @@ use belay_system::address;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
+use std::path::Path;
 
 /// A network, and the address of each host in it.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,10 +35,10 @@ impl SecondLink {
             hosts.push((node.name.clone(), addresses));
             first_links.extend(first);
         }
-        // Another address of the same device, such as one with IPv6 or the label `eth0:1`, would fail with the first one.
-        let device = |label: &str| label.split(':').next().map(str::to_owned);
-        let first_device = device(&own.iter().find(|(_, address)| first_links.contains(address))?.0);
-        let mut others = own.iter().filter(|(label, _)| device(label) != first_device);
+        // A VLAN or another address on the same port would fail with the first link.
+        let ports = |label: &str| ports_below(Path::new("/sys/class/net"), label.split(':').next()?);
+        let first_ports = ports(&own.iter().find(|(_, address)| first_links.contains(address))?.0)?;
+        let mut others = own.iter().filter(|(label, _)| ports(label).is_some_and(|its| its.is_disjoint(&first_ports)));
         others.find_map(|(_, address)| Self::in_network(Network::around(*address)?, &hosts, &first_links))
     }
 
@@ -59,6 +60,17 @@ impl SecondLink {
     }
 }
 
+/// The lowest devices below a bridge, bond or VLAN, or the device itself. `None` if there is no such device.
+fn ports_below(devices: &Path, device: &str) -> Option<BTreeSet<String>> {
+    let names = std::fs::read_dir(devices.join(device))
+        .ok()?
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    let lower = names.filter_map(|name| ports_below(devices, name.strip_prefix("lower_")?));
+    let ports: BTreeSet<String> = lower.flatten().collect();
+    Some(if ports.is_empty() { [device.to_owned()].into() } else { ports })
+}
+
 impl fmt::Display for SecondLink {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses = Vec::from_iter(self.addresses.iter().map(|(host, address)| format!("{host}: {address}")));
@@ -76,6 +88,16 @@ mod tests {
         let hosts = Vec::from_iter(["a", "b"].into_iter().zip(addresses).map(host));
         let first_links = ["192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap()];
         SecondLink::in_network(network.parse().unwrap(), &hosts, &first_links).map(|link| link.to_string())
+    }
+
+    #[test]
+    fn a_vlan_has_the_ports_of_its_bond() {
+        let devices = tempfile::tempdir().unwrap();
+        for path in ["bond0.20/lower_bond0", "bond0/lower_eno1", "bond0/lower_eno2", "eno1/upper_bond0", "eno2"] {
+            std::fs::create_dir_all(devices.path().join(path)).unwrap();
+        }
+        assert_eq!(Vec::from_iter(ports_below(devices.path(), "bond0.20").unwrap()), ["eno1", "eno2"]);
+        assert_eq!(ports_below(devices.path(), "label"), None);
     }
 
     #[test]

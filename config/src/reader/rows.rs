@@ -184,7 +184,7 @@ rows! { FenceDaemon {
     /// For how long a host that has lost the majority [keeps feeding its watchdog](watchdog.md#ride-out-a-network-outage), so
     /// that a switch can reboot. The others wait that much longer for the watchdog of a lost host. The maximum is 30 minutes,
     /// and the default is not to wait.
-    "ride_out" new inherited(has_fallback): Duration => ride_out;
+    "ride_out" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Duration => ride_out;
     /// Whether Belay warns about hosts whose only fence device is their BMC. A BMC [loses power with its
     /// host](fencing.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
     /// host is not reported as unprotected for that reason.

@@ -3,7 +3,7 @@
 //! A container cannot load a driver, so the unit for that creates a named pipe here. `tests/machines/drivers` loads
 //! real ones.
 
-use crate::new_user::{PATIENCE, Session, code, never_twice, on_this_system};
+use crate::new_user::{PATIENCE, Session, code, never_twice, unconfigured};
 use anyhow::{Context, Result, ensure};
 use belay_lab::suite::Suite;
 use belay_lab::{Host, bmc, guest, lab, until};
@@ -16,13 +16,20 @@ const PIPE_AS_DRIVER: &str = "cd /etc/systemd/system && mkdir belay-watchdog-dri
 const BMC_ALONE: &str = "its BMC alone does not cover a loss of power";
 
 pub(crate) fn tests() -> Vec<Trial> {
-    Suite::new("dead_bmc", || on_this_system(&["node1", "node2", "node3"]))
+    Suite::new("dead_bmc", boot)
         .after_each(|user, _| never_twice(user))
         .step("with two links, the third host arms the watchdogs", two_links)
         .scene("a host loses power together with its BMC", power_loss)
         .scene("with one link, join explains the risk and asks", one_link)
         .scene("join proposes a second link, and stores a refusal of the watchdog", proposes_link)
         .tests()
+}
+
+/// The second link is in the network for guests.
+fn boot() -> Result<Session> {
+    let lab = unconfigured(&["node1", "node2", "node3"])?;
+    lab.add_guest_network()?;
+    Session::boot(lab)
 }
 
 fn bmc_options(host: &Host) -> String {
@@ -60,11 +67,7 @@ fn two_links(user: &Session) -> Result<()> {
     let first = user.lab.host("node1")?;
     for host in user.lab.hosts() {
         let address = second_address(host);
-        host.must(&format!(
-            "echo {} >/root/bmc && sed -i '/^Address=10.77/a Address={address}/24' /etc/systemd/network/*.network && \
-             ip address add {address}/24 dev host0 && {PIPE_AS_DRIVER}",
-            bmc::PASSWORD
-        ))?;
+        host.must(&format!("echo {} >/root/bmc && {PIPE_AS_DRIVER}", bmc::PASSWORD))?;
         first.must("test ! -e /dev/watchdog")?;
         let command = match host.number {
             0 => format!("belay init --address 10.77.0.11 {}", bmc_options(host)),
@@ -118,7 +121,7 @@ fn proposes_link(user: &Session) -> Result<()> {
     first.must(
         r#"EDITOR="sed -i -E 's/<altname [^>]*>//; s/ (watchdog|watchdog_timeout|ride_out)=.[a-z0-9]*.//g'" belay config edit --yes"#,
     )?;
-    ensure!(first.run("belay doctor")?.stdout.contains("all hosts are also in the network 10.78.0.0/24"));
+    ensure!(first.run("belay doctor")?.stdout.contains("all hosts are also in the network 10.78.0.0/16"));
     let on_terminal = format!("script --quiet --return --command '{}' /dev/null", join_command(first, third)?);
     // With two links the watchdog would need no question, so the first join declines the link.
     let said = user.types(third, &on_terminal, &["", "", "n", "n"])?;

@@ -20,6 +20,7 @@ use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::host_name;
 use crate::shared::network::Network;
+use crate::shared::paths;
 use crate::shared::paths::{cluster_conf, default_socket};
 use belay_system::addresses_in_time;
 use nix::fcntl::Flock;
@@ -27,12 +28,9 @@ use ports::Opening;
 use rules::{Difference, Rule};
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 const UNIT: &str = "belay-firewall.service";
-/// A host uses the DLM only with this file, which makes it wait for Belay's fencing.
-const DLM_CONF: &str = "/etc/dlm/dlm.conf";
 const POLL_EVERY: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(15);
 /// A zone or the address behind a name can change without any change that the service could poll cheaply.
@@ -124,7 +122,7 @@ impl Wanted {
             (Err(failure), Err(_)) => return Err(failure),
             (written, active) => [written, active],
         };
-        let (mut wanted, uses_dlm) = (Self::default(), Path::new(DLM_CONF).exists());
+        let (mut wanted, uses_dlm) = (Self::default(), paths::uses_dlm());
         for cluster in clusters.iter().flatten() {
             let (openings, unresolved) = ports::of_cluster(cluster, &host_name(), uses_dlm, addresses_in_time);
             wanted.openings.extend(openings);
@@ -277,7 +275,7 @@ pub(crate) fn admit_new_hosts(
 pub(crate) fn watch(console: &mut Console) -> Result<u8, Failure> {
     let inputs = || {
         let written = cluster_conf().metadata().ok().map(|file| (file.modified().ok(), file.len()));
-        (written, Path::new(DLM_CONF).exists(), locks::invitations())
+        (written, paths::uses_dlm(), locks::invitations())
     };
     let mut last_error = None;
     loop {

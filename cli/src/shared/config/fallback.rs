@@ -3,6 +3,7 @@
 //! The administrator either enables watchdog self-fencing as a fallback, or accepts the risk.
 
 use super::edits::set;
+use crate::shared::paths::uses_dlm;
 use belay_config::Cluster;
 use belay_config::edit::{Edit, Subject};
 use belay_config::model::{FenceDaemon, WatchdogUse};
@@ -14,9 +15,9 @@ use belay_proto::Span;
 /// a restart of `belayd` that takes as long as the default `daemon_grace`.
 const TIMEOUT: Span = Span::seconds(30);
 
-/// A managed switch reboots within this time.
+/// Most managed switches reboot within this time.
 const SWITCH_REBOOT: Span = Span::seconds(300);
-/// The storage under a tie-breaker fails over within this time, when a controller loses power together with a host.
+/// The time that the storage under a tie-breaker gets to fail over, when a controller loses power together with a host.
 const STORAGE_FAILOVER: Span = Span::seconds(60);
 /// The `silent_grace` of a new cluster. A cable is plugged in again within this time.
 pub(crate) const SILENT_GRACE: Span = Span::seconds(10);
@@ -31,18 +32,30 @@ fn timeout(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
 
 /// The ride-out time that suits a cluster with watchdogs.
 ///
-/// With fence devices it delays a failover only if they fail, so it can be long enough for the only switch to reboot.
+/// With fence devices it delays a failover only if they fail, so it can be long enough for the only switch to reboot. That
+/// gains nothing with the DLM, which does not accept a host that rejoins without a reboot.
 pub(crate) fn recommended_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
-    if cluster.nodes.values().all(|node| !node.methods.is_empty()) && !cluster.has_two_links() {
+    if cluster.nodes.values().all(|node| !node.methods.is_empty()) && !cluster.has_two_links() && !uses_dlm() {
         Some(SWITCH_REBOOT)
     } else {
         has_tie_breaker.then_some(STORAGE_FAILOVER)
     }
 }
 
+/// The ride-out time to configure. A command that is only repeated, as by the Ansible role after an upgrade, adds none.
+fn new_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
+    let is_repeated =
+        cluster.fence_daemon.watchdog == WatchdogUse::Fallback && has_tie_breaker == cluster.tie_breaker().is_some();
+    if is_repeated || cluster.fence_daemon.ride_out.is_some() {
+        None
+    } else {
+        recommended_ride_out(cluster, has_tie_breaker)
+    }
+}
+
 /// The ride-out time once [`use_watchdog`] has been applied.
 pub(crate) fn ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Span {
-    cluster.fence_daemon.ride_out.or_else(|| recommended_ride_out(cluster, has_tie_breaker)).unwrap_or_default()
+    cluster.fence_daemon.ride_out.or_else(|| new_ride_out(cluster, has_tie_breaker)).unwrap_or_default()
 }
 
 fn settings(pairs: &[(&str, &str)]) -> Vec<Edit> {
@@ -56,9 +69,8 @@ pub(crate) fn use_watchdog(cluster: &Cluster) -> Vec<Edit> {
 
 /// The same, for a cluster that may get its tie-breaker in the same change.
 pub(super) fn use_watchdog_if(cluster: &Cluster, has_tie_breaker: bool) -> Vec<Edit> {
-    let ride_out =
-        if cluster.fence_daemon.ride_out.is_none() { recommended_ride_out(cluster, has_tie_breaker) } else { None };
-    let times = [("watchdog_timeout", timeout(cluster, has_tie_breaker)), ("ride_out", ride_out)];
+    let times =
+        [("watchdog_timeout", timeout(cluster, has_tie_breaker)), ("ride_out", new_ride_out(cluster, has_tie_breaker))];
     let times = times.into_iter().filter_map(|(name, time)| Some(settings(&[(name, &time?.to_string())])));
     settings(&[("watchdog", "fallback"), ("bmc_only", "")]).into_iter().chain(times.flatten()).collect()
 }
@@ -98,4 +110,41 @@ pub(crate) fn explanation(cluster: &Cluster) -> String {
          the majority resets itself after {timeout}, so the others can then start its VMs.\n{risk}\n\
          {later}Test the watchdog once on each model of server: belayd --test-watchdog\n"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::config::witness::give_vote;
+
+    /// The watchdog's timeout and ride-out time after a command, in seconds.
+    fn after(command: fn(&Cluster) -> Vec<Edit>, hosts: u8, link: &str, settings: &str) -> (u64, Option<u64>) {
+        let node = |id| {
+            let link = link.replace('N', &format!("{id}"));
+            format!(
+                "<clusternode name='n{id}' nodeid='{id}'>{link}<fence><method><device name='d' port='{id}'/></method></fence></clusternode>"
+            )
+        };
+        let text = format!(
+            "<cluster name='c' config_version='1'><fence_daemon {settings}/><witness path='/w' id='{}'/><clusternodes>{}</clusternodes>\
+             <fencedevices><fencedevice name='d' agent='fence_apc'/></fencedevices></cluster>",
+            "1".repeat(32),
+            (1..=hosts).map(node).collect::<String>()
+        );
+        let read = |text: &str| belay_config::read("cluster.conf", text).cluster.unwrap();
+        let new = read(&belay_config::edit::apply(&text, &command(&read(&text))).unwrap());
+        (new.fence_daemon.watchdog_timeout.0 / 1000, new.fence_daemon.ride_out.map(|time| time.0 / 1000))
+    }
+
+    #[test]
+    fn the_commands_share_their_defaults_and_keep_what_is_set() {
+        let (vote, second) = (|cluster: &Cluster| give_vote(cluster, true), "<altname name='bN'/>");
+        assert_eq!(after(use_watchdog, 3, "", ""), (30, Some(300)));
+        assert_eq!(after(use_watchdog, 3, second, ""), (30, None));
+        assert_eq!(after(vote, 2, "", ""), (10, Some(300)));
+        assert_eq!(after(vote, 4, second, "watchdog='fallback' watchdog_timeout='30'"), (30, Some(60)));
+        assert_eq!(after(use_watchdog, 3, "", "ride_out='0' watchdog_timeout='20'"), (20, Some(0)));
+        assert_eq!(after(use_watchdog, 3, "", "watchdog='fallback' watchdog_timeout='30'"), (30, None));
+        assert_eq!(after(accept_bmc_only, 3, "", "watchdog='fallback' watchdog_timeout='30' ride_out='5m'"), (5, None));
+    }
 }
