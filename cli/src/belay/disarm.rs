@@ -3,6 +3,7 @@
 
 use crate::shared::console::{Console, Failure};
 use crate::shared::request::submit_expecting_success;
+use crate::shared::simulation;
 use belay_proto::Span;
 use belay_proto::entry::{ClusterRequest, Request};
 use clap::Subcommand;
@@ -66,5 +67,21 @@ pub(super) fn run(socket: &Path, command: &ArmCommand, console: &mut Console) ->
     };
     let verdict = submit_expecting_success(socket, command.request(), what, None, console)?;
     console.print_result(&verdict, |_, _| done)?;
+    if matches!(command, ArmCommand::Disarm { .. }) {
+        warn_of_watchdogs(socket, console);
+    }
     Ok(0)
+}
+
+/// A lost host cannot learn that the cluster is disarmed. The command has succeeded, so a failure here is ignored.
+fn warn_of_watchdogs(socket: &Path, console: &mut Console) {
+    let Ok(state) = simulation::copy(socket) else { return };
+    for (host, _) in
+        state.victims().filter(|(host, _)| state.node(*host).is_some_and(|it| it.watchdog.timeout.is_some()))
+    {
+        console.print_error(&format!(
+            "warning: {} is lost, so its watchdog still resets it. Its VMs then stay down until you run: belay arm",
+            state.node_name(host)
+        ));
+    }
 }

@@ -3,7 +3,7 @@
 //! It recommends the shortest safe value, based on the delays that the hosts have measured. The doc comments on the
 //! clap types are the `--help` texts.
 
-use crate::shared::config::change::Approval;
+use crate::shared::config::change::{ActiveConfig, Approval};
 use crate::shared::config::edits::make;
 use crate::shared::console::{Console, Failure};
 use crate::shared::simulation;
@@ -43,7 +43,7 @@ lost after 2.2 times the timeout. The change takes effect without restarting
 anything, but has no effect if you maintain corosync.conf by hand.
 
 Examples:
-  belay timing set fast            500 ms
+  belay timing set fast            500 ms, and no silent_grace
   belay timing set normal          1000 ms
   belay timing set patient         3000 ms, for busy hosts and networks
   belay timing set recommended
@@ -69,7 +69,14 @@ pub(super) fn run(socket: &Path, Timing { command }: Timing, console: &mut Conso
             console.print_result(&value, |_, _| report(&state))?;
             Ok(0)
         }
-        Some(TimingCommand::Set { token, approval }) => make(socket, &edits(&token, socket)?, approval, console),
+        Some(TimingCommand::Set { token, approval }) => {
+            if token == "fast" && ActiveConfig::ask(socket)?.cluster.fence_daemon.silent_grace > Some(Span::ZERO) {
+                console.print_error(
+                    "warning: this profile turns silent_grace off, so a short outage can get a host fenced",
+                );
+            }
+            make(socket, &edits(&token, socket)?, approval, console)
+        }
     }
 }
 

@@ -175,7 +175,7 @@ impl Watchdog {
         if armed.is_some() {
             tracing::info!(
                 "the watchdog is still armed; belayd feeds it as soon as a majority of the cluster acknowledges this \
-                 host's heartbeats"
+                 host's heartbeats, and otherwise it resets this host"
             );
         }
         let folder = std::env::var_os("NOTIFY_SOCKET").and(std::env::var_os("RUNTIME_DIRECTORY"));

@@ -93,11 +93,19 @@ impl Node {
             self.replica.half().is_some_and(|half| self.tasks.awaits_carrier(&self.replica, &half, now));
         let carrier = awaits_carrier
             .then(|| "its network has lost its link, so it leaves the witness to the other half".to_owned());
-        let reset = self
-            .tasks
-            .lease
-            .reset_in(now)
-            .map(|left| format!("its watchdog resets it within {left} unless it rejoins"));
+        let is_inherited = |record: &NodeRecord| {
+            record.watchdog.timeout.is_some() && record.boot.as_ref() == Some(&self.identity().boot)
+        };
+        let reset = match self.tasks.lease.reset_in(now) {
+            Some(left) => Some(format!("its watchdog resets it within {left} unless it rejoins")),
+            None if self.unacknowledged_for(now).is_none() && self.replica.own_record().is_some_and(is_inherited) => {
+                Some(
+                    "belayd has restarted and cannot feed its watchdog, which resets it unless it rejoins at once"
+                        .to_owned(),
+                )
+            }
+            None => None,
+        };
         carrier.into_iter().chain(reset).reduce(|first, second| format!("{first}; {second}"))
     }
 

@@ -95,8 +95,8 @@ pub(crate) fn explanation(cluster: &Cluster) -> String {
     let risk = if cluster.has_two_links() {
         "Keep corosync's two links on separate switches: if both fail for that long, all\nhosts reset themselves."
     } else {
-        "corosync has only one link here. If its switch is down for longer than that, ALL\n\
-         hosts reset themselves with their VMs. A second link or a bond across two\n\
+        "corosync has only one link here. If its switch is down for longer than that,\n\
+         ALL hosts reset themselves with their VMs. A second link or a bond across two\n\
          switches prevents that, and so does belay disarm before planned work."
     };
     let later = if cluster.nodes.len() < 3 && !has_tie_breaker {

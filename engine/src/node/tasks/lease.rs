@@ -248,7 +248,7 @@ impl Lease {
         let proven = if mutant::is(Mutant::FedWithoutProof) { step.now.mono_ms } else { proven };
         if proven > self.proven_ms {
             self.proven_ms = proven;
-            step.push(Action::FeedWatchdog { until_ms: proven + FED_WITHIN.0 });
+            step.push(Action::FeedWatchdog { until_ms: self.feeds_until_ms() });
         }
     }
 }

@@ -467,6 +467,9 @@ impl Fencing {
         let confirm = if may_be_off { format!("; if it is off, run: belay ack-fence {name}") } else { String::new() };
         Some(match (&victim.attempt, &victim.last_failure) {
             _ if victim.held.is_some() => "reported as off, but that counts only once its heartbeat stops".to_owned(),
+            _ if context.disarmed.is_some() && membership.get(node).and_then(watchdog::reset_within).is_some() => {
+                "not fenced while the cluster is disarmed, but its own watchdog still resets it; its VMs then wait for: belay arm".to_owned()
+            }
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
             _ if grace.is_some() => {
                 format!("has {} to rejoin; to fence it now, run: belay fence {name}", left(grace.unwrap_or(now)))
