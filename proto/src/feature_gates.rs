@@ -337,6 +337,10 @@ rules! {
         /// Four or more hosts kept their watchdogs armed although a half could not have won the tie-breaker, a host in
         /// standby kept its witnesses open, and the directory of the configured witness had an automatic one too.
         HalvesKeepTheirGuests,
+        /// A VM that might have a copy on a third host could be sent to a host without room for it.
+        SuspectsHideNoObstacle,
+        /// A host whose libvirt hung was spared for an unmanaged VM that had exited since.
+        ExitedGuestsSpareNoHost,
     }
 }
 

@@ -117,7 +117,13 @@ impl ManagedService<'_> {
     /// Refuses a target that lacks capacity, a required unit or the guest's CPU. If the target is not ready yet, the client is told to
     /// try again.
     fn refuse_unfit(&self, to: NodeId) -> Result<(), Refusal> {
-        match self.overview().obstacle_on(self.name, self.record, to, self.record.phase.owner()) {
+        // Only the first obstacle is returned. These two do not refuse a request, and must not hide one that does.
+        let mut record = self.record.clone();
+        if self.context.has(FeatureGate::SuspectsHideNoObstacle) {
+            record.suspects.clear();
+            record.attempts.tried.clear();
+        }
+        match self.overview().obstacle_on(self.name, &record, to, record.phase.owner()) {
             Some((Obstacle::NotReady | Obstacle::CutOff, reason)) => Err((Code::Again, reason)),
             Some((Obstacle::Cpu, reason)) => {
                 let mut text = format!("{reason}, which its guest may be using; relocate it, which restarts it there");
