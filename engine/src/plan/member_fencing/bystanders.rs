@@ -11,7 +11,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_reasons::MoveWait;
 use belay_proto::text::clean;
-use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a starting VM counts as working. If a start takes longer although libvirt responds, it is stuck, most
@@ -115,6 +115,12 @@ fn unmanaged<'a>(overview: Overview<'_>, node: &'a NodeRecord) -> BTreeSet<&'a s
         name.is_resource_group() || node.hypervisor.unresponsive_since().is_none() || node.running.contains(*name)
     };
     let removed = node.left_behind.iter().filter(may_run).map(ServiceName::name);
-    let all = node.unmanaged_vms(overview.context).into_iter().map(|vm| vm.name.as_str()).chain(removed);
+    // Only libvirt can take a domain off the list of unmanaged ones, so without it, go by the processes too.
+    let has_exited = |domain: &&str| {
+        overview.context.has(FeatureGate::ExitedGuestsSpareNoHost)
+            && ServiceName::vm(domain).is_ok_and(|name| !may_run(&&name))
+    };
+    let listed = node.unmanaged_vms(overview.context).into_iter().map(|vm| vm.name.as_str());
+    let all = listed.filter(|domain| !has_exited(domain)).chain(removed);
     all.filter(|domain| !node.hanging_storage.unmanaged.contains(*domain)).collect()
 }

@@ -5,7 +5,7 @@
 //! and a new agent comes up. It dies with its daemon.
 
 use crate::scenario::rules::{Operation, Outcome};
-use crate::shape::domain_of;
+use crate::shape::{domain_of, service_of};
 use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use crate::world::hypervisor::Caller;
 use belay_driver::Moment;
@@ -299,7 +299,11 @@ impl Sim {
         let caller = Caller { run_id: daemon.run_id, agent: agent.run_id, call };
         let mut listing = h.hypervisor.list(agent.connected);
         for domain in &mut listing.domains {
-            domain.uuid = self.definitions.uuids.get(&domain.name).cloned().unwrap_or_default();
+            // Belay tracks unmanaged domains by their UUID. That of a managed one matters only if the run renames it.
+            let is_managed = service_of(&domain.name).is_ok_and(|name| daemon.node.state().service(&name).is_some());
+            let known = self.definitions.uuids.get(&domain.name).cloned();
+            domain.uuid =
+                known.or_else(|| (!is_managed).then(|| format!("uuid of {}", domain.name))).unwrap_or_default();
         }
         if listing.complete {
             h.hypervisor.show_pauses(&mut listing);
