@@ -45,6 +45,8 @@ impl State {
                 if has_started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
                     self.definitions.note_missed_start(service);
                     self.definitions.note_edits_in_use(service);
+                    // A report that is sent again in a new term changes nothing else that would refresh the hosts.
+                    self.services.refresh_on_hosts(service);
                 }
             }
             EntryPayload::Observation { service, epoch, seen: Observation::QemuDidNotStart { error } } => {
