@@ -62,8 +62,12 @@ impl Replica {
             && self.disk.keeps_promise(term)
             && term_votes.cast_own_vote()
         {
-            let after_outage = self.ring.had_outage(contest.won.is_some())
-                && self.state.protocol().has(FeatureGate::RegainedQuorumWaitsForHosts);
+            // The winner's state may still be on its way, and this host may have raised the protocol alone in a split.
+            // The members would ignore a view that needs a newer protocol than that of the winner.
+            let own = self.state.protocol();
+            let protocol = round.winner().map_or(own, |(winner, _)| round.protocol(winner).min(own));
+            let after_outage =
+                self.ring.had_outage(contest.won.is_some()) && protocol.has(FeatureGate::RegainedQuorumWaitsForHosts);
             step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now), after_outage });
         }
     }
