@@ -16,6 +16,7 @@ use super::{Context, Fencing, Membership};
 use crate::state::State;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_config::Cluster;
+use belay_proto::witness::Pulse;
 use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -145,8 +146,15 @@ impl State {
 
 fn follow_heartbeat(grace: Grace, context: &Context, membership: &Membership, node: NodeId) -> Grace {
     let Some(config) = context.cluster() else { return grace };
-    let may_write = context.witness_objects(membership, node);
-    Grace { until: if may_write { grace.longest(config) } else { grace.end_from(config, context.time) }, ..grace }
+    let until = if context.witness_objects(membership, node) {
+        grace.longest(config)
+    } else if context.pulse(membership, node) == Some(Pulse::Unchecked) {
+        // One slow read is enough for that verdict, and the next may show that the host is writing.
+        grace.end_from(config, context.time.max(grace.lost + READ_WITHIN))
+    } else {
+        grace.end_from(config, context.time)
+    };
+    Grace { until, ..grace }
 }
 
 belay_proto::since! {
