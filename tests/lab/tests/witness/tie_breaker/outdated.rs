@@ -1,6 +1,6 @@
 //! A host boots alone after the other one has gone on without it.
 
-use super::{QUORUM, TAKE_OVER, hosts, tie_breaker_id};
+use super::{QUORUM, TAKE_OVER, hosts};
 use crate::witness::{EVENTS, PATIENCE, bring_back, refuses, runs_elsewhere, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -62,11 +62,7 @@ pub(super) fn takes_over(cluster: &Cluster) -> Result<()> {
     shows(second, "belay status", REFUSED)?;
     refuses(second, TAKE_OVER, "h1 still writes its heartbeat")?;
     first.power_cut()?;
-    // Only the tie-breaker must be readable.
-    let others = format!("cd {SHARED}/.belay-witness && ls | grep -v {}", tie_breaker_id(second)?);
-    second.must(&format!("{others} >/root/others && xargs mv -t /root </root/others"))?;
     eprint!("{}", second.must(TAKE_OVER)?);
-    second.must(&format!("cd /root && xargs cp -t {SHARED}/.belay-witness <others"))?;
     // The command that disabled it is lost, as the help says.
     runs_elsewhere(cluster, "web1", first)?;
     bring_back(cluster, first)
