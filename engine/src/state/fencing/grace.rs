@@ -136,8 +136,8 @@ impl State {
     /// Adapts the grace periods that are still running to the latest readings of the heartbeats.
     pub(in crate::state) fn review_grace(&mut self) {
         let Self { context, membership, .. } = self;
-        let running =
-            membership.iter().filter_map(|(id, it)| Some((id, it.grace.filter(|it| it.until > context.time)?)));
+        let lost = membership.iter().filter(|(_, it)| matches!(it.node_state, NodeState::Lost { .. }));
+        let running = lost.filter_map(|(id, it)| Some((id, it.grace.filter(|it| it.until > context.time)?)));
         for (node, grace) in Vec::from_iter(running) {
             membership.set_grace(node, follow_heartbeat(grace, context, membership, node));
         }
