@@ -3,7 +3,7 @@
 use crate::support::{CommandOutput, Script, TestCluster, alpha, run};
 use belay_cli::client::Client;
 use belay_engine::what_if::WhatIf;
-use belay_proto::control::SnapshotParameters;
+use belay_proto::control::{SnapshotParameters, Status};
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -55,6 +55,19 @@ fn shown(file: &Path) -> String {
 fn a_simulation_shows_each_effect_of_the_loss_and_return_of_a_host() {
     let world = world(ROOMY);
     insta::assert_snapshot!("simulate_fail_join", ask(&world, "belay simulate --fail node2 --join node2").to_string());
+}
+
+#[test]
+fn a_simulation_without_quorum_says_that_its_copy_is_outdated() {
+    let snapshot = WhatIf::cold(ROOMY, &BTreeSet::new()).unwrap().0.state().snapshot();
+    for quorate in [true, false] {
+        let world =
+            TestCluster::new(Script { snapshot: snapshot.clone(), ..Script::new(Status { quorate, ..alpha() }) });
+        for line in ["belay simulate --fail node2", "belay check --survives 1"] {
+            let said = ask(&world, line);
+            assert_eq!(said.out.contains("as it was before it lost quorum"), !quorate, "{said}");
+        }
+    }
 }
 
 #[test]

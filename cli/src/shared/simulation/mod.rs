@@ -10,7 +10,7 @@ pub(crate) use survival::survival;
 
 use super::client::{Client, describe};
 use super::console::Failure;
-use super::daemon::refused;
+use super::daemon::{connect, refused};
 use belay_engine::state::State;
 use belay_engine::what_if::{Played, SimulatedEvent, UnprotectedHost, WhatIf, WhatIfError};
 use belay_proto::control::SnapshotParameters;
@@ -44,6 +44,9 @@ pub(crate) fn live(socket: &Path, out: &mut String) -> Result<WhatIf, Failure> {
         "A copy of the running cluster: configuration version {version}, members online: {online} of {all}, \
          services: {services}"
     );
+    if !connect(socket)?.1.quorate {
+        out.push_str("This host has no quorum, so the copy shows the cluster as it was before it lost quorum.\n");
+    }
     Ok(what_if)
 }
 
