@@ -511,7 +511,7 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
         format!("method {} ({})", method.name, devices.join(", "))
     });
     let reset = membership.get(node).and_then(watchdog::reset_within);
-    let reset = reset.map(|within| format!("its own watchdog resets it within {within}"));
+    let reset = reset.map(|within| format!("its own watchdog resets it within {}", within.rounded_up()));
     words.chain(reset).collect::<Vec<_>>().join(", then ")
 }
 
