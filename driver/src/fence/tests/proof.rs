@@ -126,7 +126,7 @@ fn the_status_of_sbd_is_no_proof() {
 fn a_device_that_is_only_read_gets_its_full_time_once_the_other_methods_have_had_their_turn() {
     let mut host = Host::new();
     host.list_work(&[FenceWork { only_ask: true, ..work(2, 1, &[&[("bmc", "off")], &[("pdu", "off")]]) }]);
-    for (agent, seconds, pause) in [("bmc", 5, 0), ("pdu", 60, 2), ("bmc", 60, 0)] {
+    for (agent, seconds, pause) in [("bmc", 5, 0), ("pdu", 60, 5), ("bmc", 60, 0)] {
         assert_eq!(host.runs[0].within, Duration::from_secs(seconds));
         host.expect(&format!("{agent} status of node2"), failed());
         host.wait(Duration::from_secs(pause));
