@@ -4,7 +4,11 @@ use anyhow::{Context, Result};
 use std::fmt::Write as _;
 
 /// The label in the book, and the first cells of the row in the record.
-const ROWS: [(&str, &str); 9] = [
+const ROWS: [(&str, &str); 13] = [
+    ("own defaults: longest outage of a host's network that a guest survives", "longest outage of the network alone"),
+    ("own defaults: the same if the storage is away too", "longest outage of the network and the storage"),
+    ("own defaults: a host loses power, until its guest writes", "power cut, until the first write"),
+    ("own defaults: a host hangs, until its guest writes", "hang, until the first write"),
     ("a host loses power, until its guest writes to iSCSI", "power cut | iSCSI"),
     ("a host loses power, until its guest writes to Ceph", "power cut | Ceph"),
     ("QEMU is killed, until the guest writes to iSCSI", "QEMU is killed | iSCSI"),
