@@ -390,19 +390,20 @@ impl Sim {
                         ..
                     }
             );
-        let could_run = !dependency_is_down(state, name)
-            && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none());
+        let could_run = |name: &ServiceName| {
+            !dependency_is_down(state, name)
+                && others.iter().any(|id| self.is_usable(*id) && violated_rule(state, name, *id).is_none())
+        };
         // Resource groups do not use the VMs' storage, so they keep working. L5 forbids fencing the host while it has
         // one that cannot leave, unless the VM has `self_fence`.
         let insists =
             state.config().and_then(|config| config.services.get(name)?.kind.vm()).is_some_and(|vm| vm.self_fence);
         let holds_a_service = !insists
             && state.services().any(|(tree, it)| {
-                let has_no_host =
-                    || others.iter().all(|id| !self.is_usable(*id) || violated_rule(state, tree, *id).is_some());
-                tree.is_resource_group() && it.phase == Phase::Started { owner: host } && (it.frozen || has_no_host())
+                let stays = || it.frozen || !could_run(tree);
+                tree.is_resource_group() && it.phase == Phase::Started { owner: host } && stays()
             });
-        serves || holds_a_service || is_needed || may_be_wrong || !is_wanted || !could_run
+        serves || holds_a_service || is_needed || may_be_wrong || !is_wanted || !could_run(name)
     }
 
     /// Whether an administrator has started a copy that bypassed the libvirt hook, on a host that was isolated before

@@ -8,7 +8,7 @@ use crate::checks::stability::LateCause;
 use crate::shape::{domain_of, service_of};
 use crate::sim::{Daemon, Host, Sim};
 use crate::world::hypervisor::Origin;
-use belay_engine::life::Phase;
+use belay_engine::life::{Failure, Phase};
 use belay_engine::node::PersistRecord;
 use belay_engine::state::State;
 use belay_proto::agent::DomainState;
@@ -328,7 +328,9 @@ impl Sim {
             // A frozen VM whose process has exited waits for the administrator, not for its last host. Its phase only
             // records where it exited, and placement chooses another host when it is unfrozen.
             let has_exited = matches!(it.phase, Phase::EndedFrozen { how, .. } if how != GoneReason::Halted);
-            let awaited = if has_exited { [None, None] } else { it.phase.hosts() };
+            // The same holds for a VM that was migrated out of the cluster.
+            let has_left = matches!(it.phase, Phase::Failed { why: Failure::MovedAway, .. });
+            let awaited = if has_exited || has_left { [None, None] } else { it.phase.hosts() };
             let forgotten = awaited.into_iter().flatten().chain(others).find(|id| state.node(*id).is_none())?;
             Some(format!("the record of {name} names node{forgotten}, which the state has forgotten"))
         });

@@ -38,7 +38,7 @@ impl Sim {
     /// Runs for some time, and returns whether each service stayed where it was, unless it had a cause to move.
     pub fn stays_converged(&mut self, for_ms: u64) -> bool {
         self.facts.late_causes.clear();
-        let (resting, health, hot) = (self.resting_services(), self.known_health(), self.hot_hosts());
+        let (resting, health) = (self.resting_services(), self.known_health());
         let before = Vec::from_iter(
             self.shape.all().map(|vm| (vm.name.clone(), self.places(&vm.name), self.start_count(&vm.name))),
         );
@@ -47,11 +47,6 @@ impl Sim {
         }
         let changed_health = self.known_health().into_iter().filter(|(host, now)| health.get(host) != Some(now));
         self.facts.late_causes.extend(changed_health.map(|(host, _)| LateCause::Host(host)));
-        // Only one host at a time is drained for failing hardware, so the recovery of one host gives the next its turn.
-        let still_hot = self.hot_hosts();
-        if !hot.is_subset(&still_hot) {
-            self.facts.late_causes.extend(still_hot.into_iter().map(LateCause::Host));
-        }
 
         let mut changes = BTreeMap::new();
         for (name, before, starts) in before {

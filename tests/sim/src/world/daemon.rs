@@ -123,6 +123,11 @@ impl Sim {
                         if matches!(event.name, Some(EventName::HostGivesUp | EventName::HostEmptiedForFencing)) {
                             self.facts.late_causes.extend(event.node.map(LateCause::Host));
                         }
+                        // Only one host at a time is drained for failing hardware, so the news that one has recovered
+                        // gives the next its turn. That can be long after the recovery, if the host was off.
+                        if event.name == Some(EventName::HostHealthy) {
+                            self.facts.late_causes.extend(self.hot_hosts().into_iter().map(LateCause::Host));
+                        }
                     }
                 }
                 Action::WakeAt(at) => {
