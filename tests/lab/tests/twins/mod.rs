@@ -173,10 +173,11 @@ fn prepare_encrypted_disk(hosts: &[Host]) -> Result<()> {
              virsh secret-set-value {SECRET} --plain --file <(printf key)"
         ))?;
     }
+    // qemu-img measures the speed of its key derivation, and gives up if the kernel has accounted no CPU time to it yet.
     hosts[0].must(&format!(
-        "cd /srv/vm && qemu-img create -q -f qcow2 --object secret,id=key,data=key \
-         -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=10 encrypted.qcow2 1M && \
-         qemu-img create -q -f luks --object secret,id=key,data=key -o key-secret=key,iter-time=10 encrypted.raw 1M && \
+        "create() {{ for _ in $(seq 20); do qemu-img create -q --object secret,id=key,data=key \"$@\" 1M && return; done; false; }}; \
+         cd /srv/vm && create -f qcow2 -o encrypt.format=luks,encrypt.key-secret=key,encrypt.iter-time=10 encrypted.qcow2 && \
+         create -f luks -o key-secret=key,iter-time=10 encrypted.raw && \
          echo \"<disk type='file'><driver type='FORMAT'/><target dev='vdc'/><source file='FILE'><encryption format='luks'>\
          <secret type='passphrase' uuid='{SECRET}'/></encryption></source></disk>\" >encrypted.disk"
     ))?;
