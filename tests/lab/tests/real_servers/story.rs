@@ -89,7 +89,7 @@ pub(super) fn set_up(site: &Site) -> Result<()> {
         join.answer("The code that", &shown)?;
         codes.push(shown);
         if host.name == third.name {
-            join.answer("Use the watchdog on all hosts?", "n")?;
+            join.answer("Use the watchdog on all hosts", "n")?;
         }
         join.shows("To see the cluster")?;
     }
