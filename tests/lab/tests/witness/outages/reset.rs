@@ -103,6 +103,7 @@ pub(super) fn late_bmc(cluster: &Cluster) -> Result<()> {
 
 /// Only h1 is upgraded. As the lowest member, it is the one that fences h3.
 pub(super) fn mixed(cluster: &Cluster) -> Result<()> {
+    belay_lab::expect::alarms(&["host-is-older"]);
     arm(cluster)?;
     let first = cluster.host("h1")?;
     first.must(&format!("{} && sync", upgrade_command(cluster)?))?;
