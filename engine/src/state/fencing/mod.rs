@@ -511,7 +511,9 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
         format!("method {} ({})", method.name, devices.join(", "))
     });
     let reset = membership.get(node).and_then(watchdog::reset_within);
-    let reset = reset.map(|within| format!("its own watchdog resets it within {}", within.rounded_up()));
+    // The text is part of the replicated state, and members of earlier releases do not round.
+    let shown = |within: Span| if context.has(FeatureGate::LostHostsGetTime) { within.rounded_up() } else { within };
+    let reset = reset.map(|within| format!("its own watchdog resets it within {}", shown(within)));
     words.chain(reset).collect::<Vec<_>>().join(", then ")
 }
 
