@@ -7,7 +7,8 @@
 
 use crate::ring::corosync::TokenMeter;
 use belay_proto::{Delays, Span};
-use std::sync::{Arc, Mutex, PoisonError};
+use belay_system::lock;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 /// The interval at which the clock and the token counter are sampled.
@@ -41,7 +42,7 @@ impl DelayMeter {
                 let pause = Span::from(before.elapsed().saturating_sub(EVERY));
                 let late = token.as_mut().map_or(Duration::ZERO, TokenMeter::late);
                 let Some(longest) = shared.upgrade() else { return };
-                let mut longest = longest.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut longest = lock(&longest);
                 *longest = longest.max(Delays { pause, token: Span::from(late) });
             }
         });
@@ -57,7 +58,7 @@ impl DelayMeter {
         if now < self.report_at {
             return None;
         }
-        let mut longest = self.longest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest = lock(&self.longest);
         let grown = |now: Span, before: Span| now.0 > before.0 + before.0 / 4 + 5;
         let is_worth_reporting = self
             .reported

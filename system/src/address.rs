@@ -2,10 +2,10 @@
 //!
 //! The usual trap is that Debian maps a host's own name to the loopback address 127.0.1.1.
 
+use crate::in_time;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
-use std::sync::mpsc;
 use std::time::Duration;
 
 /// The timeout for resolving a name. Without it, a name server that is down delays the answer by up to half a minute.
@@ -68,18 +68,13 @@ pub fn reachable(address: &str) -> Result<(), String> {
 /// Also when the name server does not answer in time.
 pub fn reachable_in_time(name: &str) -> Result<(), String> {
     let late = || format!("{name} cannot be resolved within {} s: check the name server", WITHIN.as_secs());
-    in_time(name, reachable).unwrap_or_else(|| Err(late()))
+    let asked = name.to_owned();
+    in_time(WITHIN, move || reachable(&asked)).unwrap_or_else(|| Err(late()))
 }
 
 /// [`addresses`] with a time limit.
 #[must_use]
 pub fn addresses_in_time(name: &str) -> Vec<IpAddr> {
-    in_time(name, addresses).unwrap_or_default()
-}
-
-fn in_time<T: Send + 'static>(name: &str, ask: fn(&str) -> T) -> Option<T> {
-    let (done, answer) = mpsc::channel();
     let asked = name.to_owned();
-    std::thread::Builder::new().spawn(move || drop(done.send(ask(&asked)))).ok()?;
-    answer.recv_timeout(WITHIN).ok()
+    in_time(WITHIN, move || addresses(&asked)).unwrap_or_default()
 }

@@ -1,13 +1,15 @@
 //! The calls to the operating system that the daemon, the agents and the commands share.
 //!
-//! There is one way each to run a [`program`], replace a [`file`](mod@file), read the [`mounts`], read a [`process`]
-//! and [`ping`] a host. Most calls can block, so the daemon's main loop makes only those that work in memory.
+//! There is one way each to run a [`program`] or a hook, replace a [`file`](mod@file), read the [`mounts`], read a
+//! [`process`], [`ping`] a host, follow systemd on the [`bus`], and block with a deadline ([`in_time`]).
+//! Most calls can block, so the daemon's main loop makes only those that work in memory.
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
 pub mod activity;
 pub mod address;
 pub mod bridge;
+pub mod bus;
 pub mod device;
 pub mod emulator;
 pub mod file;
@@ -28,7 +30,7 @@ pub use file::{Exposed, OpenError, Scratch, link_backup, modified_ms, open, open
 pub use file::{passwords_exposed, replace_text};
 pub use ping::large_packets_lost;
 pub use process::variable_of;
-pub use threads::in_parallel;
+pub use threads::{each_in_time, in_parallel, in_time, lock, until_stalled};
 pub use waker::Waker;
 pub use watchdog::UnfitWatchdog;
 

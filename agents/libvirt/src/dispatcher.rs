@@ -13,8 +13,9 @@
 
 use crate::log::log;
 use crate::output::Output;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::agent::{Answer, Call, CallKind, Fault, FaultKind};
+use belay_system::lock;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -9,7 +9,8 @@
 //! 400, 800 and 1600 ms, and then stays at 2 s (`LONGEST_PAUSE`).
 
 use crate::log::log;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
+use belay_system::lock;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};

@@ -9,10 +9,11 @@
 
 use crate::domains::Domains;
 use crate::paths::StorageProber;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::agent::AgentEvent;
 use belay_proto::disk_lock::LockNews;
 use belay_system::file::as_root_or_owner;
+use belay_system::lock;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, c_short};
 use nix::sys::statfs::{NFS_SUPER_MAGIC, statfs};

@@ -3,7 +3,8 @@
 use crate::link::{Connection, ConnectionManager};
 use crate::native::{self, Row};
 use crate::sizes::Sizes;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
+use belay_system::lock;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use virt::error::Error;

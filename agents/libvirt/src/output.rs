@@ -9,9 +9,10 @@
 //!    all domains.
 
 use crate::log::log;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::HostFacts;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, Fault};
+use belay_system::lock;
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};

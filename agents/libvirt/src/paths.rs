@@ -5,8 +5,9 @@
 //! until the hung one has returned.
 
 use crate::direct_read::{read_block, storage_failure};
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_system::file::as_root_or_owner;
+use belay_system::lock;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;

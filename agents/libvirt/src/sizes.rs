@@ -5,11 +5,11 @@
 
 use crate::hardware::huge_pages;
 use crate::native::Row;
-use crate::threads::lock;
 use belay_config::definition::VmDefinition;
 use belay_proto::Size;
 use belay_proto::agent::DomainState;
 use belay_proto::huge_pages::PageSize;
+use belay_system::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

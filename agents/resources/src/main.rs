@@ -26,6 +26,7 @@ mod unmanaged_programs;
 
 use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
 use belay_system::Waker;
+use belay_system::lock;
 use clap::Parser;
 use host::events::Events;
 use nix::fcntl::{Flock, FlockArg};
@@ -65,10 +66,6 @@ struct Agent {
 
 /// The result of a step. The error is a text for the administrator.
 type StepResult<T = ()> = Result<T, String>;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();

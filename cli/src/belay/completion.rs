@@ -56,9 +56,7 @@ fn with_names(command: Command, parent: &str) -> Command {
 fn completed(arg: Arg, names: fn() -> Vec<String>) -> Arg {
     arg.add(ArgValueCompleter::new(move |typed: &OsStr| {
         let typed = typed.to_string_lossy().into_owned();
-        let (sender, receiver) = mpsc::channel();
-        thread::spawn(move || sender.send(names()));
-        let names = receiver.recv_timeout(ANSWER).unwrap_or_default();
+        let names = belay_system::in_time(ANSWER, names).unwrap_or_default();
         let fits = |name: &String| name.starts_with(&typed) && name.contains(':') == typed.contains(':');
         names.into_iter().filter(fits).map(CompletionCandidate::new).collect()
     }))

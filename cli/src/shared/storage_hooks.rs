@@ -8,8 +8,7 @@ use super::names::member_name;
 use super::paths::cluster_conf;
 use belay_proto::control::Status;
 use belay_proto::text::clean;
-use belay_system::program::{Listing, Naming, Program, Skip, list_hooks};
-use belay_system::secrets::Secrets;
+use belay_system::program::{Hook, Listing, Naming, Skip, list_hooks};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -42,15 +41,13 @@ pub(crate) fn objection(status: &Status, host: &str) -> Option<String> {
     }
     let mut programs = to_attempt(patch_programs()).into_iter().filter(|(name, _)| OF_STORAGE.contains(&name.as_str()));
     programs.find_map(|(name, path)| {
-        if let Err(error) = belay_system::open_protected(&path) {
-            return Some(format!("{} is not run: {error}", path.display()));
-        }
-        let program = Program::new(&path, ANSWERS_WITHIN).env("BELAY_PATCH_HOST", host);
-        match program.env("BELAY_THIS_HOST", member_name(status, status.node)).merge_output().run() {
+        let ended = Hook::new(&path, Naming::PatchSteps).run(ANSWERS_WITHIN, |hook| {
+            hook.env("BELAY_PATCH_HOST", host).env("BELAY_THIS_HOST", member_name(status, status.node)).merge_output()
+        });
+        match ended {
             Ok(ended) if ended.status.success() => None,
             Ok(ended) => {
-                let output = Secrets::default().hide(ended.stdout.trim());
-                Some(clean(&format!("{} ({name})", output.lines().last().unwrap_or("it gives no reason"))))
+                Some(clean(&format!("{} ({name})", ended.stdout.trim().lines().last().unwrap_or("it gives no reason"))))
             }
             Err(error) => Some(error.to_string()),
         }

@@ -8,6 +8,7 @@ use super::methods::Backend;
 use super::peer::{Peer, group_id};
 use super::settings::Settings;
 use super::slots::Slots;
+use belay_system::lock;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -127,7 +128,7 @@ impl Server {
                 let name = server.settings.group.clone();
                 // Use a blocking thread, because a directory service may be slow.
                 if let Ok(found) = spawn_blocking(move || look_up(&name)).await {
-                    *server.operators.lock().unwrap_or_else(PoisonError::into_inner) = found;
+                    *lock(&server.operators) = found;
                 }
                 answered.send_replace(());
                 sleep(GROUP_EVERY).await;
@@ -143,7 +144,7 @@ impl Server {
 
     /// Starts a task for the client, or tells it that there are too many connections.
     fn admit(self: &Arc<Self>, stream: UnixStream, tasks: &mut JoinSet<()>, refusal_logged: &mut Option<Instant>) {
-        let operators = *self.operators.lock().unwrap_or_else(PoisonError::into_inner);
+        let operators = *lock(&self.operators);
         let peer = match Peer::of(stream.as_fd(), operators) {
             Ok(peer) => peer,
             Err(error) => {

@@ -9,8 +9,9 @@
 use super::peer::Peer;
 use super::settings::Settings;
 use belay_proto::control::Rights;
+use belay_system::lock;
 use std::cmp::Reverse;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Mutex as Turn, MutexGuard as InTurn, Notify};
 
 #[derive(Debug)]
@@ -66,7 +67,7 @@ impl Slots {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Client>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.clients)
     }
 }
 

@@ -11,8 +11,7 @@
 //! host's VMs down for no longer than its timeout.
 
 use super::{SharedReport, programs, spawn};
-use belay_system::program::{Naming, Program, list_hooks};
-use belay_system::secrets::Secrets;
+use belay_system::program::{Hook, Naming, list_hooks};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
@@ -100,10 +99,9 @@ fn ask(folders: &[PathBuf], earlier: Option<Objection>) -> Option<Objection> {
 /// An objection is exit status 1 with a reason on standard output. A script that crashes may exit with 1 too, but
 /// prints only to standard error.
 fn run(path: &Path) -> Result<Option<String>, String> {
-    belay_system::open_protected(path).map_err(|error| error.to_string())?;
-    let program = Program::new(path, LIMIT).output_max(programs::OUTPUT_MAX);
-    let ended = program.run().map_err(|error| format!("it {}", error.cause))?;
-    let last_line = |output: &str| Secrets::default().hide(output).trim().lines().last().map(programs::printable);
+    let ended = Hook::new(path, Naming::PatchSteps).run(LIMIT, |hook| hook.output_max(programs::OUTPUT_MAX));
+    let ended = ended.map_err(|error| error.to_string())?;
+    let last_line = |output: &str| output.trim().lines().last().map(programs::printable);
     match (ended.status.code(), last_line(&ended.stdout)) {
         (Some(0), _) => Ok(None),
         (Some(1), Some(reason)) => Ok(Some(reason)),
@@ -114,6 +112,7 @@ fn run(path: &Path) -> Result<Option<String>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use belay_system::program::Program;
 
     #[test]
     fn only_a_clear_objection_of_a_protected_program_counts() {

@@ -4,12 +4,12 @@
 //! so the module can fall back to polling.
 
 use super::{SharedReport, spawn};
+use belay_system::bus;
 use belay_system::program::Program;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
-use systemd::bus::Bus;
 
 const LIMIT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -100,14 +100,7 @@ fn query_unit(name: &str) -> Option<Unit> {
     let property = |prefix| said.stdout.lines().find_map(|line| line.strip_prefix(prefix));
     let is_active = matches!(property("ActiveState=")?, "active" | "reloading" | "refreshing");
     // The configured name may be an alias, while signals use the path of the unit's id.
-    Some(Unit { path: dbus_path(property("Id=")?), is_active: Some(is_active), due: Instant::now() + POLL_EVERY })
-}
-
-/// The D-Bus object path of a unit, escaped as systemd does it.
-fn dbus_path(id: &str) -> String {
-    let plain = |at: usize, byte: u8| byte.is_ascii_alphabetic() || (at > 0 && byte.is_ascii_digit());
-    let escape = |(at, byte)| if plain(at, byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
-    format!("/org/freedesktop/systemd1/unit/{}", id.bytes().enumerate().map(escape).collect::<String>())
+    Some(Unit { path: bus::unit_path(property("Id=")?), is_active: Some(is_active), due: Instant::now() + POLL_EVERY })
 }
 
 fn listen(messages: &Sender<Message>) {
@@ -123,25 +116,7 @@ fn listen(messages: &Sender<Message>) {
 }
 
 fn receive_signals(messages: &Sender<Message>) -> systemd::Result<Infallible> {
-    const SYSTEMD: &str = "org.freedesktop.systemd1";
-    const BUS: &str = "org.freedesktop.DBus";
-    let mut bus = Bus::open_system()?;
-    let mut add_match = bus.new_method_call(BUS, "/org/freedesktop/DBus", BUS, "AddMatch")?;
-    let rule = format!("type='signal',sender='{SYSTEMD}',member='PropertiesChanged',arg0='{SYSTEMD}.Unit'");
-    add_match.append(rule.as_str())?;
-    let subscribe =
-        bus.new_method_call(SYSTEMD, "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", "Subscribe")?;
-    for mut request in [add_match, subscribe] {
-        request.call(LIMIT.as_secs() * 1_000_000).map_err(|error| std::io::Error::other(error.to_string()))?;
-    }
-    let _ = messages.send(Message::Missed);
-    loop {
-        let Some(progress) = bus.process()? else {
-            bus.wait(None)?;
-            continue;
-        };
-        if let Some(path) = progress.as_ref().and_then(|message| message.path()) {
-            let _ = messages.send(Message::Changed(String::from_utf8_lossy(path.to_bytes()).into_owned()));
-        }
-    }
+    bus::follow_units(|path| {
+        drop(messages.send(path.map_or(Message::Missed, |path| Message::Changed(path.to_owned()))))
+    })
 }

@@ -26,6 +26,7 @@ use belay_config::model::{Cluster, WatchdogUse};
 use belay_proto::Span;
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
+use belay_system::lock;
 use belay_system::program::{Cause, Program};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -97,7 +98,7 @@ impl Host {
     fn output_within(&self, command: &[&'static str], limit: Duration) -> Option<String> {
         let ended = Program::of_words(command, limit).run();
         if ended.as_ref().is_err_and(|error| matches!(error.cause, Cause::TimedOut(_))) {
-            self.timed_out.lock().unwrap_or_else(PoisonError::into_inner).extend(command.first());
+            lock(&self.timed_out).extend(command.first());
         }
         ended.ok().filter(|ended| ended.status.success()).map(|ended| ended.stdout)
     }
@@ -159,7 +160,7 @@ impl HostChecks {
 
     async fn findings(&self, host: Arc<Host>, within: Duration) -> Vec<Finding> {
         let until = Instant::now() + within;
-        let overdue = || self.overdue.lock().unwrap_or_else(PoisonError::into_inner);
+        let overdue = || lock(&self.overdue);
         overdue().retain(|(_, thread)| !thread.is_finished());
         let mut unfinished: Vec<&str> = overdue().iter().map(|(subject, _)| *subject).collect();
         let start = |&(subject, check): &Check| {
@@ -178,7 +179,7 @@ impl HostChecks {
             }
         }
         let text = |subject| format!("the check of {subject} has not finished: see journalctl -u belayd, and dmesg");
-        let timed_out = host.timed_out.lock().unwrap_or_else(PoisonError::into_inner);
+        let timed_out = lock(&host.timed_out);
         let timed_out =
             timed_out.iter().map(|program| format!("{program} did not answer within {} s", PROGRAM_LIMIT.as_secs()));
         let texts = unfinished.into_iter().map(text).chain(timed_out);

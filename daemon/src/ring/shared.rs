@@ -4,10 +4,11 @@
 use crate::ring::RingError;
 use belay_proto::ring::RingId;
 use belay_system::Waker;
+use belay_system::lock;
 use nix::poll::{PollFd, PollTimeout, poll};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl RingShared {
     }
 
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.outbox)
     }
 
     pub(super) fn propose(&self, bytes: Vec<u8>, urgent: bool) -> Result<(), RingError> {

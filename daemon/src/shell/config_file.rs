@@ -11,13 +11,14 @@ use crate::control::HostFiles;
 use belay_config::edit::{self, Edit};
 use belay_engine::node::Event;
 use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
+use belay_system::lock;
 use belay_system::{rename_to_backup, replace_text};
 use std::borrow::Cow;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
-use std::sync::{Mutex, PoisonError, TryLockError};
+use std::sync::{Mutex, TryLockError};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
@@ -96,7 +97,7 @@ impl Shell {
         let kept = self.settings.state_dir.join(KEPT_CONFIGURATIONS).join(version.to_string());
         let written = self.node_events.clone();
         spawn_blocking(move || {
-            let mut writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut writing = lock(&WRITING);
             let reverted = || -> Result<ReloadReply, String> {
                 let text = committed.map_or_else(|| fs::read_to_string(&kept), Ok).map_err(|error| {
                     format!("cannot read {}: {error}; try again when the cluster is quorate", kept.display())
@@ -155,7 +156,7 @@ impl Shell {
         let (path, folder) = (self.settings.config.clone(), self.settings.state_dir.join(KEPT_CONFIGURATIONS));
         let (written, known) = (self.node_events.clone(), self.node.config_file().to_owned());
         spawn_blocking(move || {
-            let mut writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut writing = lock(&WRITING);
             let mut outcome = archive(&folder, version, &text).map_err(cannot_write(&folder.join(version.to_string())));
             if version < writing.version {
                 return;

@@ -15,12 +15,13 @@ use belay_engine::node::Event;
 use belay_engine::work::CorosyncWork;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{CorosyncFile, FeatureGate, NodeId, hash};
+use belay_system::lock;
 use belay_system::program::{Finished, Program};
 use belay_system::{Scratch, addresses, is_own, link_backup, migration_keys, replace_text};
 use std::fs;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 
@@ -73,7 +74,7 @@ impl Shell {
             if renew && let Err(error) = run(&["systemctl", "restart", "--no-block", RENEWAL]) {
                 tracing::error!("the secrets of this host cannot be renewed: {error}");
             }
-            let mut last_ordered = LAST_ORDERED.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last_ordered = lock(&LAST_ORDERED);
             if ordered < *last_ordered {
                 return;
             }

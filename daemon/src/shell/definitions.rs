@@ -7,10 +7,11 @@ use super::config_file::archive;
 use belay_proto::control::{KEPT_DEFINITIONS, folder_of_vm};
 use belay_proto::text::clean;
 use belay_proto::{DefinitionText, ServiceName};
+use belay_system::lock;
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use tokio::task::spawn_blocking;
 
 type Definition = (ServiceName, u64, DefinitionText);
@@ -33,7 +34,7 @@ impl Shell {
                         "cannot save version {version} of the definition of {vm} in {}: {error}; belayd will retry",
                         folder.display()
                     );
-                    unsaved.lock().unwrap_or_else(PoisonError::into_inner).push_back(definition);
+                    lock(&unsaved).push_back(definition);
                 }
             }
         });
@@ -44,7 +45,7 @@ impl Shell {
         if self.unsaved_definitions.try_lock().is_ok_and(|unsaved| !unsaved.is_empty()) {
             let (folder, unsaved) =
                 (self.settings.state_dir.join(KEPT_DEFINITIONS), Arc::clone(&self.unsaved_definitions));
-            spawn_blocking(move || retry(&folder, &mut unsaved.lock().unwrap_or_else(PoisonError::into_inner)));
+            spawn_blocking(move || retry(&folder, &mut lock(&unsaved)));
         }
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! libsystemd's calls block, so they run on a separate thread.
 
+use belay_system::bus::{call, receive, subscribe};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
 use systemd::bus::types::UnixFd;
@@ -15,8 +16,6 @@ use tokio::sync::mpsc;
 const LOGIND: &str = "org.freedesktop.login1";
 const MANAGER: &str = "org.freedesktop.login1.Manager";
 const ANNOUNCEMENT: &str = "PrepareForShutdown";
-/// How long the bus or logind may take to answer, in microseconds.
-const ANSWER_WITHIN_US: u64 = 10_000_000;
 /// The delay before retrying after an error.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -50,21 +49,12 @@ pub(super) fn watch(announcements: mpsc::UnboundedSender<Announcement>) {
 
 /// Takes an inhibitor and forwards logind's announcements, until the main loop has exited or the bus fails.
 fn follow(announcements: &mpsc::UnboundedSender<Announcement>) -> systemd::Result<()> {
-    let mut bus = Bus::open_system()?;
     // Subscribe before taking the inhibitor. Otherwise a shutdown that began in between would wait for a daemon that
     // had missed the announcement.
-    let rule = format!("type='signal',sender='{LOGIND}',interface='{MANAGER}',member='{ANNOUNCEMENT}'");
-    let mut subscription =
-        bus.new_method_call("org.freedesktop.DBus", "/org/freedesktop/DBus", "org.freedesktop.DBus", "AddMatch")?;
-    subscription.append(rule.as_str())?;
-    call(&mut subscription)?;
+    let mut bus = subscribe(&format!("sender='{LOGIND}',interface='{MANAGER}',member='{ANNOUNCEMENT}'"))?;
     let mut inhibitor = Some(inhibit(&mut bus)?);
     loop {
-        let Some(progress) = bus.process()? else {
-            bus.wait(None)?;
-            continue;
-        };
-        let Some(begins) = progress.as_ref().and_then(parse_announcement) else { continue };
+        let Some(begins) = parse_announcement(&receive(&mut bus)?) else { continue };
         let announcement = if begins {
             inhibitor.take().map(Announcement::ShutdownBegins)
         } else {
@@ -102,8 +92,4 @@ fn inhibit(bus: &mut Bus) -> systemd::Result<OwnedFd> {
 fn duplicate(number: i32) -> systemd::Result<OwnedFd> {
     // SAFETY: the caller's message is still open, and with it the descriptor.
     Ok(unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?)
-}
-
-fn call(request: &mut Message) -> systemd::Result<Message> {
-    request.call(ANSWER_WITHIN_US).map_err(|error| std::io::Error::other(error.to_string()).into())
 }

@@ -7,9 +7,8 @@ use crate::store::Identity as StoreIdentity;
 use belay_config::Validated;
 use belay_config::model::Node;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::net::IpAddr;
+use std::time::Duration;
 
 /// The timeout for resolving all names, because the name server may be down.
 const RESOLVED_WITHIN: Duration = Duration::from_secs(5);
@@ -102,20 +101,10 @@ fn own_addresses() -> BTreeSet<IpAddr> {
 /// Resolves the names in parallel, and returns the results that arrive in time. Each name has its own thread, because a
 /// name server that is down delays every lookup.
 fn resolve(names: Vec<String>) -> Vec<(String, IpAddr)> {
-    let (answer, answers) = mpsc::channel();
-    for name in names {
-        let answer = answer.clone();
-        std::thread::spawn(move || {
-            let addresses = (name.as_str(), 0).to_socket_addrs().into_iter().flatten();
-            let resolved: Vec<_> = addresses.map(|address| (name.clone(), address.ip().to_canonical())).collect();
-            // The daemon may have stopped waiting.
-            let _ = answer.send(resolved);
-        });
-    }
-    drop(answer);
-    let until = Instant::now() + RESOLVED_WITHIN;
-    let next = || answers.recv_timeout(until.saturating_duration_since(Instant::now())).ok();
-    std::iter::from_fn(next).flatten().collect()
+    let resolved = belay_system::each_in_time(names, RESOLVED_WITHIN, |name| {
+        Vec::from_iter(belay_system::addresses(&name).into_iter().map(|address| (name.clone(), address.to_canonical())))
+    });
+    resolved.into_iter().flatten().flatten().collect()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 mod child;
 mod folders;
+mod hook;
 mod pipes;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 
 pub use child::kill_on_thread_exit;
 pub use folders::{Listing, Naming, Skip, list_hooks};
+pub use hook::{Hook, HookError};
 
 /// How many bytes a program may print, unless the caller says otherwise.
 const OUTPUT_MAX: usize = 16 << 20;

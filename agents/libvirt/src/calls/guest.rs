@@ -3,10 +3,11 @@
 use super::context::Context;
 use super::faults::failed;
 use crate::dispatcher::OpenCall;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::agent::{Answer, Fault};
 use belay_proto::text::clean;
 use belay_system::file::{Access, replace};
+use belay_system::lock;
 use belay_system::program::{Cause, Program, RunError};
 use belay_system::secrets::Secrets;
 use std::fs::DirBuilder;

@@ -7,11 +7,12 @@ use crate::lookup;
 use crate::network_disks::ceph::Task;
 use crate::network_disks::failure::Failure;
 use crate::network_disks::probe::Probe;
-use crate::threads::{in_parallel, lock, spawn};
+use crate::threads::{in_batches, spawn};
 use belay_config::definition::{Drive, Location};
 use belay_proto::agent::{AgentEvent, Fault};
 use belay_proto::disk_lock::{FormerHosts, HeldLock, LockNews};
 use belay_proto::local_state::LocalState;
+use belay_system::lock;
 use std::sync::mpsc::{self, RecvTimeoutError, TryRecvError};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -76,7 +77,7 @@ impl<'a> StartDisks<'a> {
         let (former, left) = (&self.former, self.session.open_call.left());
         let unlock = |probe: &&Probe| probe.read(Task::Unlock(former.clone()), timeout_for(probe, former).min(left));
         let mut result = Ok(());
-        for (probe, read) in ceph.iter().zip(in_parallel(&ceph, unlock)) {
+        for (probe, read) in ceph.iter().zip(in_batches(&ceph, unlock)) {
             let not_removed =
                 |why: Failure| LockNews::NotRemoved { image: probe.disk.name.clone(), reason: why.to_string() };
             let news = match read {
@@ -107,7 +108,7 @@ impl<'a> StartDisks<'a> {
         let (name, former, verdict) = (self.name.to_owned(), self.former.clone(), Arc::clone(&killed_for));
         spawn("start-disks", move || {
             while ended.recv_timeout(SLOW_START) == Err(RecvTimeoutError::Timeout) {
-                let faults = in_parallel(&probes, |(probe, _)| outage(probe, &former));
+                let faults = in_batches(&probes, |(probe, _)| outage(probe, &former));
                 let Some(fault) = faults.into_iter().flatten().next() else { continue };
                 // The starting thread takes this lock before it answers. So either it sees the verdict, or this thread
                 // sees that the boot has finished: a domain that was reported as started is never killed.

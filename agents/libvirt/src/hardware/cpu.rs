@@ -4,9 +4,9 @@
 //! a guest with `host-passthrough` gets.
 
 use crate::native::expanded_cpu;
-use crate::threads::lock;
 use belay_config::definition::{GuestCpu, cpu_with_features, host_model};
 use belay_proto::cpu::Cpu;
+use belay_system::lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use virt::connect::Connect;

@@ -13,11 +13,12 @@ pub(crate) mod huge_pages;
 
 use crate::log::log;
 use crate::output::Output;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::HostFacts;
 use belay_proto::agent::AgentEvent;
 use belay_proto::cpu::Cpu;
 use belay_proto::migration::MigrationLink;
+use belay_system::lock;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 use virt::connect::Connect;

@@ -1,8 +1,9 @@
 //! Support for a TPM whose state is a single file (`<source type="file">`, since libvirt 10.10).
 
 use super::LocalStateFiles;
-use crate::threads::{lock, spawn};
+use crate::threads::spawn;
 use belay_proto::local_state::Part;
+use belay_system::lock;
 use nix::unistd::User;
 use std::sync::Arc;
 use std::time::Duration;

@@ -21,7 +21,7 @@ use super::probe::Probe;
 use crate::domains::Domains;
 use crate::link::ConnectionManager;
 use crate::log::log;
-use crate::threads::{in_parallel, spawn};
+use crate::threads::{in_batches, spawn};
 use crate::{lookup, native};
 use belay_config::definition::{Drive, Location, NetworkDisk};
 use std::collections::BTreeMap;
@@ -100,7 +100,7 @@ impl NetworkWatch {
             (name, storage, disks)
         };
         let all: Vec<_> = by_storage.into_iter().map(with_past).collect();
-        let found = in_parallel(&all, |(_, storage, disks)| examine(link, disks, &storage.counters));
+        let found = in_batches(&all, |(_, storage, disks)| examine(link, disks, &storage.counters));
         let mut troubles = BTreeMap::new();
         for ((name, storage, disks), found) in all.into_iter().zip(found) {
             let (stalled, counters) = found?;
@@ -144,7 +144,7 @@ fn examine(link: &Arc<ConnectionManager>, disks: &[Watched], earlier: &Counters)
     let first = probes.first()?;
     let Some(failure) = first.outage(&Task::CheckSpace, SUSPECT_AFTER) else { return Some((0, Counters::new())) };
     let before = if earlier.is_empty() { &finished_requests(link, disks) } else { earlier };
-    let fails = in_parallel(&probes, |probe| probe.outage(&Task::CheckSpace, CONFIRM_FOR).is_some());
+    let fails = in_batches(&probes, |probe| probe.outage(&Task::CheckSpace, CONFIRM_FOR).is_some());
     let after = finished_requests(link, disks);
     // Reads still succeed on a full pool, so only completed writes show that a guest is unaffected.
     let differ = |(a, b): (&Requests, &Requests)| if failure == Failure::Full { a.writes != b.writes } else { a != b };
@@ -169,14 +169,14 @@ fn stalled_count(fails: &[bool], works: &[bool]) -> usize {
 /// Reads the guests' request counters, up to the first QEMU that does not answer. The next call skips that one, because
 /// libvirt is still waiting for it.
 fn finished_requests(link: &Arc<ConnectionManager>, disks: &[Watched]) -> Counters {
-    let (link, disks, (sender, counters)) = (Arc::clone(link), disks.to_vec(), mpsc::channel());
-    spawn("counters", move || {
+    let (link, disks) = (Arc::clone(link), disks.to_vec());
+    let counters = belay_system::until_stalled(COUNTERS_WITHIN, move |sender| {
         let Some(connection) = link.separate_connection() else { return };
         let _ = disks
             .iter()
             .try_for_each(|disk| sender.send(Some(disk.key()).zip(requests_of(connection.connect(), disk))));
     });
-    std::iter::from_fn(|| counters.recv_timeout(COUNTERS_WITHIN).ok()).flatten().collect()
+    counters.into_iter().flatten().collect()
 }
 
 fn requests_of(connect: &Connect, watched: &Watched) -> Option<Requests> {

@@ -3,8 +3,7 @@
 
 use super::systemd;
 use crate::{lock, log};
-use ::systemd::bus::Bus;
-use belay_system::Waker;
+use belay_system::{Waker, bus};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 use std::fs::File;
@@ -23,10 +22,7 @@ pub(crate) enum Topic {
 
 impl Topic {
     pub(crate) fn unit(name: &str) -> Self {
-        let plain = |at: usize, byte: u8| byte.is_ascii_alphabetic() || (at > 0 && byte.is_ascii_digit());
-        let escape = |(at, byte)| if plain(at, byte) { char::from(byte).to_string() } else { format!("_{byte:02x}") };
-        let label: String = name.bytes().enumerate().map(escape).collect();
-        Self::Unit(format!("/org/freedesktop/systemd1/unit/{label}"))
+        Self::Unit(bus::unit_path(name))
     }
 }
 
@@ -82,7 +78,9 @@ impl Events {
     fn follow_systemd(&self) {
         let mut reported = false;
         loop {
-            let Err(error) = self.receive_signals();
+            let Err(error) = bus::follow_units(|changed| {
+                self.wake(|topic| matches!(topic, Topic::Unit(unit) if changed.is_none_or(|path| path == unit)));
+            });
             if !std::mem::replace(&mut reported, true) {
                 log::warn(format_args!(
                     "D-Bus does not report when units stop ({error}); polling every second instead"
@@ -91,31 +89,6 @@ impl Events {
             // Without D-Bus, fall back to polling: wake all unit listeners once a second, and try to reconnect.
             std::thread::sleep(Duration::from_secs(1));
             self.wake(|topic| matches!(topic, Topic::Unit(_)));
-        }
-    }
-
-    fn receive_signals(&self) -> ::systemd::Result<std::convert::Infallible> {
-        const SYSTEMD: &str = "org.freedesktop.systemd1";
-        const BUS: &str = "org.freedesktop.DBus";
-        let mut bus = Bus::open_system()?;
-        let mut add_match = bus.new_method_call(BUS, "/org/freedesktop/DBus", BUS, "AddMatch")?;
-        let rule = format!("type='signal',sender='{SYSTEMD}',member='PropertiesChanged',arg0='{SYSTEMD}.Unit'");
-        add_match.append(rule.as_str())?;
-        let subscribe =
-            bus.new_method_call(SYSTEMD, "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager", "Subscribe")?;
-        for mut request in [add_match, subscribe] {
-            request.call(10_000_000).map_err(|error| io::Error::other(error.to_string()))?;
-        }
-        // Changes from before the subscription were missed, so have all listeners probe once.
-        self.wake(|topic| matches!(topic, Topic::Unit(_)));
-        loop {
-            let Some(progress) = bus.process()? else {
-                bus.wait(None)?;
-                continue;
-            };
-            if let Some(path) = progress.as_ref().and_then(|message| message.path()) {
-                self.wake(|topic| matches!(topic, Topic::Unit(unit) if unit.as_bytes() == path.to_bytes()));
-            }
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::host::systemd;
 use crate::{StepResult, child, log};
 use belay_proto::text::command;
 use belay_proto::tree::Check;
+use belay_system::lock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -46,7 +47,7 @@ enum Trust {
 
 fn trust_by_file() -> MutexGuard<'static, BTreeMap<String, Trust>> {
     static FILES: Mutex<BTreeMap<String, Trust>> = Mutex::new(BTreeMap::new());
-    FILES.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&FILES)
 }
 
 /// The name that systemd would give the unit of a script in `/etc/init.d`.

@@ -76,13 +76,11 @@ pub(super) fn preview(disks: &Disks, console: &Console) -> String {
 
 /// The modification times of these files. The result ends before the first file whose storage hangs.
 fn last_writes(files: Vec<String>) -> BTreeMap<String, std::io::Result<u64>> {
-    let (sender, results) = mpsc::channel();
-    // If no thread can be started, the preview shows the times as unknown.
-    let _ = std::thread::Builder::new().spawn(move || {
+    let times = belay_system::until_stalled(ANSWER_WITHIN, move |sender| {
         for file in files {
             let time = belay_system::modified_ms(Path::new(&file));
             let _ = sender.send((file, time));
         }
     });
-    std::iter::from_fn(|| results.recv_timeout(ANSWER_WITHIN).ok()).collect()
+    times.into_iter().collect()
 }

@@ -7,15 +7,16 @@ use crate::shared::config::fence_agents::find;
 use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
-use belay_system::program::{Listing, Naming, Program, list_hooks};
+use belay_system::program::{Hook, HookError, Listing, Naming, Program, list_hooks};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::json;
 use std::collections::BTreeSet;
+use std::fs;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
+use std::process::ExitStatus;
 use std::time::Duration;
-use std::{fs, thread};
 
 /// The environment variable that overrides the directory of the notification hooks.
 const HOOKS_VARIABLE: &str = "BELAY_HOOKS";
@@ -43,12 +44,7 @@ pub(super) fn hooks() -> Listing {
 
 /// Sends a message through all channels in parallel. Returns the result of each, in the same order.
 pub(super) fn send(message: &Notification, channels: &[Channel]) -> Vec<Result<(), String>> {
-    thread::scope(|scope| {
-        let sending: Vec<_> = channels.iter().map(|channel| scope.spawn(|| channel.send(message))).collect();
-        let result =
-            |thread: thread::ScopedJoinHandle<'_, _>| thread.join().unwrap_or_else(|_| Err("failed".to_owned()));
-        sending.into_iter().map(result).collect()
-    })
+    belay_system::in_parallel(channels, |channel| [channel.send(message)])
 }
 
 impl Channel {
@@ -90,21 +86,32 @@ impl Channel {
                 let program = find("curl").ok_or("this host has no curl: install it")?;
                 run(Program::new(program, LIMIT).args(options.split_whitespace()), &input)
             }
-            Self::Hook(program) => {
-                let hook =
-                    Program::new(program, LIMIT).env("BELAY_ID", &message.id).env("BELAY_CLUSTER", &message.cluster);
-                let hook = hook.env("BELAY_KIND", json!(message.kind).as_str().unwrap_or_default());
-                let hook = hook.env("BELAY_SUMMARY", &message.summary).env("BELAY_HOSTS", message.hosts.join(" "));
-                // The variable separates names with spaces, so a name that contains one must be escaped.
-                let plain =
-                    |name: &String| name.parse::<ServiceName>().map_or_else(|_| name.clone(), |name| name.shown());
-                let services: Vec<String> = message.services.iter().map(plain).collect();
-                let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
-                let hook = hook.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
-                run(hook.env("BELAY_SERVICES", fitting(&services).join(" ")), &json!(message).to_string())
+            Self::Hook(path) => {
+                let ended = Hook::new(path, Naming::Hooks).run(LIMIT, |hook| {
+                    with_variables(hook, message).input(json!(message).to_string()).inherit_output()
+                });
+                // Report only the cause, because the caller adds the name of the channel.
+                let ended = ended.map_err(|error| match error {
+                    HookError::Unfit { reason, .. } => format!("is not run: {reason}"),
+                    HookError::Run(error) => error.cause.to_string(),
+                });
+                succeeded(ended?.status)
             }
         }
     }
+}
+
+/// Gives a hook the main facts of the message as environment variables.
+fn with_variables(hook: Program, message: &Notification) -> Program {
+    let hook = hook.env("BELAY_ID", &message.id).env("BELAY_CLUSTER", &message.cluster);
+    let hook = hook.env("BELAY_KIND", json!(message.kind).as_str().unwrap_or_default());
+    let hook = hook.env("BELAY_SUMMARY", &message.summary).env("BELAY_HOSTS", message.hosts.join(" "));
+    // The variable separates names with spaces, so a name that contains one must be escaped.
+    let plain = |name: &String| name.parse::<ServiceName>().map_or_else(|_| name.clone(), |name| name.shown());
+    let services: Vec<String> = message.services.iter().map(plain).collect();
+    let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
+    let hook = hook.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
+    hook.env("BELAY_SERVICES", fitting(&services).join(" "))
 }
 
 /// Creates an in-memory file with this text. Returns it with the path by which this user's programs can read it while
@@ -132,7 +139,10 @@ fn fitting(names: &[String]) -> &[String] {
 /// Runs a program with this input. What it prints goes to the journal, or to the terminal.
 fn run(program: Program, input: &str) -> Result<(), String> {
     // Report only the cause, because the caller adds the name of the channel.
-    let status = program.input(input).inherit_output().run().map_err(|error| error.cause.to_string())?.status;
+    succeeded(program.input(input).inherit_output().run().map_err(|error| error.cause.to_string())?.status)
+}
+
+fn succeeded(status: ExitStatus) -> Result<(), String> {
     if status.success() { Ok(()) } else { Err(format!("failed with {status}")) }
 }
 

@@ -15,8 +15,7 @@ use crate::shared::storage_hooks::to_attempt;
 use belay_proto::ClusterRequest;
 use belay_proto::patch::{PatchOrder, PatchTask};
 use belay_system::file::{Access, replace};
-use belay_system::program::{Naming, Program, Skip, list_hooks};
-use belay_system::secrets::Secrets;
+use belay_system::program::{Finished, Hook, Naming, Program, Skip, list_hooks};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -97,7 +96,7 @@ fn carry_out(
         let reboot = Program::new("systemctl", ANSWERS_WITHIN).arg("reboot");
         // Force a full reboot, because both kexec and a soft reboot can keep the old kernel.
         let reboot = reboot.env("SYSTEMCTL_SKIP_AUTO_KEXEC", "1").env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1");
-        return run_and_log("systemctl reboot", reboot, console);
+        return log("systemctl reboot", &reboot.merge_output().run().map_err(|error| error.to_string())?, console);
     }
     // An unreadable directory would look like one without hooks, and the step would pass. Only the first directory has
     // to exist.
@@ -121,16 +120,22 @@ fn carry_out(
         {
             return Err(format!("{} is not executable; correct that with chmod +x", path.display()));
         }
+        for (_, path) in listing.programs.iter().filter(|(name, _)| is_for_a_step(name)) {
+            Hook::new(path, Naming::PatchSteps).check().map_err(|error| error.to_string())?;
+        }
     }
     let mut programs = to_attempt(listing);
     programs.retain(|name, _| is_for(name, task));
     let mut results = programs.iter().map(|(name, path)| {
-        belay_system::open_protected(path).map_err(|error| format!("{} is not run: {error}", path.display()))?;
+        let hook = Hook::new(path, Naming::PatchSteps);
         if task == PatchTask::Update {
+            hook.check().map_err(|error| error.to_string())?;
             return update(name, path, environment);
         }
-        let program = Program::new(path, if task == PatchTask::Ready { ANSWERS_WITHIN } else { ENDS_WITHIN });
-        run_and_log(name, environment.iter().fold(program, |program, (name, value)| program.env(name, value)), console)
+        let ended = hook.run(if task == PatchTask::Ready { ANSWERS_WITHIN } else { ENDS_WITHIN }, |hook| {
+            environment.iter().fold(hook, |hook, (name, value)| hook.env(name, value)).merge_output()
+        });
+        log(name, &ended.map_err(|error| error.to_string())?, console)
     });
     let first_failure = results.find(Result::is_err);
     if task == PatchTask::After {
@@ -145,11 +150,10 @@ fn is_for(program: &str, task: PatchTask) -> bool {
     program.split('-').next() == Some(task.word())
 }
 
-/// Runs a hook, and logs its output to the journal. On failure, the last line becomes the reason that is reported to
-/// the cluster.
-fn run_and_log(name: &str, program: Program, console: &mut Console) -> Result<(), String> {
-    let ended = program.merge_output().run().map_err(|error| error.to_string())?;
-    let output = Secrets::default().hide(ended.stdout.trim());
+/// Logs a program's output to the journal. On failure, the last line becomes the reason that is reported to the
+/// cluster.
+fn log(name: &str, ended: &Finished, console: &mut Console) -> Result<(), String> {
+    let output = ended.stdout.trim();
     output.lines().for_each(|line| console.print_error(&format!("{name}: {line}")));
     match output.lines().last() {
         _ if ended.status.success() => Ok(()),

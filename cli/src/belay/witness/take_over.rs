@@ -146,8 +146,8 @@ fn ensure_silent(setup: &Setup, tie_breaker: &Witness, cluster: &Cluster, absent
 }
 
 fn access(place: &Place, call: Call) -> Result<Records, Failure> {
-    let work = |(place, call): (Place, Call)| Votes::open(&place)?.call(&place, &call);
-    let result = watch::each_in_time([(place.clone(), call)].into_iter(), ANSWERS_WITHIN, work).pop().flatten();
+    let own = place.clone();
+    let result = belay_system::in_time(ANSWERS_WITHIN, move || Votes::open(&own)?.call(&own, &call));
     result.unwrap_or(Err(Fault::Hangs)).map_err(|fault| cannot_use(&place.witness, &fault))
 }
 

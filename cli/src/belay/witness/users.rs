@@ -170,17 +170,15 @@ impl Search {
         let (Self { mut disks, mut gaps, .. }, device) = (self, device.to_owned());
         // The paths in /dev come first, because they cannot hang.
         disks.sort_by_key(|(_, location)| matches!(location, Location::Path(path) if !path.starts_with("/dev/")));
-        let (sender, answer) = mpsc::channel();
-        // A thread that cannot be started is reported as one that does not answer.
-        let _ = std::thread::Builder::new().spawn(move || {
+        let found = belay_system::in_time(RESOLVED_WITHIN, move || {
             let overlaps = |path: &str| overlap(Path::new(path), Path::new(&device));
             let found = disks.into_iter().find(|(_, location)| location.is_on(&device, overlaps));
-            sender.send(found.map(|(user, location)| match location {
+            found.map(|(user, location)| match location {
                 Location::Path(path) if path != device => format!("{user} uses it as {path}"),
                 _ => format!("{user} uses it"),
-            }))
+            })
         });
-        let found = answer.recv_timeout(RESOLVED_WITHIN).unwrap_or_else(|_| {
+        let found = found.unwrap_or_else(|| {
             gaps.push("the disks on storage that does not answer".to_owned());
             None
         });

@@ -28,10 +28,8 @@ pub(crate) fn definitions(cluster: &Cluster) -> Vec<String> {
         vm.map(|vm| vm.definition.files(name.name())).unwrap_or_default()
     };
     let definitions: Vec<PathBuf> = cluster.services.iter().flat_map(definitions).collect();
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || sender.send(exposed(&definitions)));
-    match receiver.recv_timeout(CHECK_TIMEOUT) {
-        Ok(exposed) => exposed
+    match belay_system::in_time(CHECK_TIMEOUT, move || exposed(&definitions)) {
+        Some(exposed) => exposed
             .iter()
             .map(|exposed| {
                 format!(
@@ -39,7 +37,7 @@ pub(crate) fn definitions(cluster: &Cluster) -> Vec<String> {
                 )
             })
             .collect(),
-        Err(_) => vec![format!("the storage of VM definitions does not answer within {} s", CHECK_TIMEOUT.as_secs())],
+        None => vec![format!("the storage of VM definitions does not answer within {} s", CHECK_TIMEOUT.as_secs())],
     }
 }
 

@@ -4,9 +4,9 @@ use super::file::{FOLDER, WitnessFile, fault_of, with_access_to};
 use super::layout::{Slot, read_heartbeat, record_of};
 use belay_proto::hash;
 use belay_proto::witness::{Fault, Key, SLOTS, Witness};
+use belay_system::{each_in_time, in_time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
@@ -88,7 +88,7 @@ pub(crate) fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete
         let directories: BTreeSet<&Path> = real.iter().flat_map(|file| file.ancestors().skip(1)).collect();
         Vec::from_iter(directories.into_iter().flat_map(list).take(FOUND_MAX + 1))
     };
-    let found = each_in_time([files].into_iter(), OVERDUE, search).pop().flatten().ok_or(Incomplete::Hangs)?;
+    let found = in_time(OVERDUE, move || search(files)).ok_or(Incomplete::Hangs)?;
     if found.len() > FOUND_MAX {
         return Err(Incomplete::TooMany);
     }
@@ -96,22 +96,6 @@ pub(crate) fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete
         .into_iter()
         .filter_map(|(path, name)| Some(Witness { id: name.to_str()?.parse().ok()?, path, mount: None }))
         .collect())
-}
-
-/// Runs `work` on a thread for each item, and abandons those that have not finished in time.
-pub(crate) fn each_in_time<T: Send + 'static, R: Send + 'static>(
-    items: impl Iterator<Item = T>,
-    limit: Duration,
-    work: impl Fn(T) -> R + Copy + Send + 'static,
-) -> Vec<Option<R>> {
-    let until = Instant::now() + limit;
-    let start = |item| {
-        let (sender, result) = mpsc::channel();
-        let _ = thread::Builder::new().spawn(move || sender.send(work(item)));
-        result
-    };
-    let results = Vec::from_iter(items.map(start));
-    results.iter().map(|result| result.recv_timeout(until.saturating_duration_since(Instant::now())).ok()).collect()
 }
 
 #[cfg(test)]

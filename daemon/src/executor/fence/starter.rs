@@ -10,13 +10,14 @@
 //! 2. That signal does not reach the agent's children, such as `ipmitool` or `ssh`. They inherit a mark in their
 //!    environment, and the next daemon on this host kills all processes with that mark before it runs an agent.
 
+use belay_system::lock;
 use belay_system::process::{pids, real_user, variable_of};
 use belay_system::program::kill_on_thread_exit;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpid, getuid};
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
@@ -124,9 +125,9 @@ fn search(
         if unread.is_empty() {
             break;
         }
-        queue.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
+        lock(&queue).extend(new);
         let (queue, sender, has_mark) = (Arc::clone(&queue), sender.clone(), has_mark.clone());
-        let next = move || queue.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let next = move || lock(&queue).pop();
         let read = move || std::iter::from_fn(next).try_for_each(|pid| sender.send((pid, has_mark(pid))));
         if let Err(error) = std::thread::Builder::new().name("fence-leftovers".into()).spawn(read) {
             tracing::warn!("cannot look for processes of fence agents that an earlier belayd has left: {error}");

@@ -8,8 +8,7 @@ mod tests;
 
 use super::{SharedReport, spawn};
 use belay_proto::health::{Level, Source};
-use belay_system::program::{Naming, Program, list_hooks};
-use belay_system::secrets::Secrets;
+use belay_system::program::{Hook, Naming, list_hooks};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -79,13 +78,10 @@ fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
 }
 
 fn run(path: &Path, limit: Duration) -> Found {
-    let (shown, unknown) = (path.display(), |text: String| Some((Level::Alarm, printable(&text))));
-    if let Err(error) = belay_system::open_protected(path) {
-        return unknown(format!("{shown} was not run: {error}"));
-    }
-    let ended = match Program::new(path, limit).output_max(OUTPUT_MAX).run() {
+    let shown = path.display();
+    let ended = match Hook::new(path, Naming::Any).run(limit, |hook| hook.output_max(OUTPUT_MAX)) {
         Ok(ended) => ended,
-        Err(error) => return unknown(error.to_string()),
+        Err(error) => return Some((Level::Alarm, printable(&error.to_string()))),
     };
     let (said, error) = (first_line(&ended.stdout), first_line(&ended.stderr));
     let level = match ended.status.code() {
@@ -102,7 +98,7 @@ fn run(path: &Path, limit: Duration) -> Found {
         Some(line) => format!("{shown} failed: {line}"),
         None => format!("{shown} ended with {}", ended.status),
     };
-    Some((level, printable(&Secrets::default().hide(&text))))
+    Some((level, printable(&text)))
 }
 
 /// The first non-empty line, without the performance data that plug-ins append after `|`.

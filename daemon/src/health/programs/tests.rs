@@ -1,4 +1,5 @@
 use super::*;
+use belay_system::program::Program;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -9,9 +9,10 @@
 
 use super::connection::read_millis;
 use belay_proto::NodeId;
+use belay_system::lock;
 use rust_corosync::cmap;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// The minimum interval between samples. Each counter costs a call to corosync, which is busy forming the new ring.
@@ -49,7 +50,7 @@ impl Sample {
 
 /// Whether the last samples are old enough to take new ones.
 pub(super) fn are_due() -> bool {
-    SAMPLES.lock().unwrap_or_else(PoisonError::into_inner).values().all(|(sample, _)| sample.at.elapsed() >= READ_EVERY)
+    lock(&SAMPLES).values().all(|(sample, _)| sample.at.elapsed() >= READ_EVERY)
 }
 
 /// Samples the counters of these links to each host.
@@ -64,12 +65,12 @@ pub(super) fn take_samples(
     let links = Vec::from_iter(links.iter().map(|&link| (link, timeout(link).unwrap_or_default().max(token))));
     let read = |node, (link, timeout)| Some(((node, link), (Sample::read(stats, node, link)?, timeout)));
     let new = nodes.flat_map(|node| links.iter().filter_map(move |link| read(node, *link))).collect();
-    *SAMPLES.lock().unwrap_or_else(PoisonError::into_inner) = new;
+    *lock(&SAMPLES) = new;
 }
 
 /// Whether no pong has arrived on a link since its last sample, for at least the link's timeout and the token timeout.
 pub(super) fn link_is_silent(stats: &cmap::Handle, node: NodeId, link: u8) -> bool {
-    let known = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner).get(&(node, link)).copied();
+    let known = lock(&SAMPLES).get(&(node, link)).copied();
     known.is_some_and(|(before, timeout)| {
         Sample::read(stats, node, link).is_some_and(|now| now.is_silent_since(before, timeout))
     })

@@ -6,7 +6,8 @@ use belay_driver::nfs_locks::{Announcement, Announcements};
 use belay_engine::work::FencedHost;
 use belay_proto::Timestamp;
 use belay_proto::text::clean;
-use std::sync::{Arc, Mutex, PoisonError};
+use belay_system::lock;
+use std::sync::{Arc, Mutex};
 
 /// The driver, which the main loop updates and the threads ask before each call.
 #[derive(Clone, Default)]
@@ -15,13 +16,13 @@ pub(super) struct Announcer(Arc<Mutex<Announcements>>);
 impl Announcer {
     /// Returns the announcements to begin. Those that are no longer listed send no further call.
     pub(super) fn assign(&self, fenced: &[FencedHost], time: Timestamp) -> Vec<Announcement> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).assign(fenced, time, now())
+        lock(&self.0).assign(fenced, time, now())
     }
 
     /// Blocks until the server has answered. A failure only costs time, so it raises no alarm: the status of a VM shows
     /// that it waits for a lock, and another member's announcement may have worked.
     pub(super) fn run(&self, announcement: &Announcement) {
-        let may_send = || self.0.lock().unwrap_or_else(PoisonError::into_inner).allows(announcement, now());
+        let may_send = || lock(&self.0).allows(announcement, now());
         let (server, owner) = (announcement.identity.server.address, clean(&announcement.identity.owner));
         match calls::announce_restart(&announcement.identity, calls::LIMIT, &may_send) {
             Ok(()) => {

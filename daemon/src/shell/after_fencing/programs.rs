@@ -4,8 +4,7 @@ use crate::host::FENCED_FAILURES;
 use crate::settings::Settings;
 use belay_engine::work::FencedHost;
 use belay_proto::text::clean;
-use belay_system::program::{Naming, Program, list_hooks};
-use belay_system::secrets::Secrets;
+use belay_system::program::{Hook, HookError, Naming, list_hooks};
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -67,15 +66,14 @@ impl Programs {
 
     fn run_one(&self, path: &PathBuf, host: &FencedHost) -> Result<(), String> {
         let shown = path.display();
-        belay_system::open_protected(path).map_err(|error| format!("{shown} was not run: {error}"))?;
-        let program = if *path == self.nfs_expire {
-            Program::of_words(OUTSIDE_SANDBOX, self.limit).arg(path)
-        } else {
-            Program::new(path, self.limit)
-        };
+        let hook = Hook::new(path, Naming::Any).under(if *path == self.nfs_expire { &OUTSIDE_SANDBOX } else { &[] });
         let addresses = host.addresses.iter().map(ToString::to_string);
-        let program = program.arg(&host.name).args(addresses).merge_output().output_max(OUTPUT_MAX);
-        let ended = program.run().map_err(|error| format!("{shown} {}: {}", error.cause, last_line(&error.stdout)))?;
+        let ended =
+            hook.run(self.limit, |hook| hook.arg(&host.name).args(addresses).merge_output().output_max(OUTPUT_MAX));
+        let ended = ended.map_err(|error| match &error {
+            HookError::Unfit { .. } => error.to_string(),
+            HookError::Run(killed) => format!("{error}: {}", last_line(&killed.stdout)),
+        })?;
         let last_line = last_line(&ended.stdout);
         if !ended.status.success() {
             return Err(format!("{shown} failed ({}): {last_line}", ended.status));
@@ -90,5 +88,5 @@ fn last_line(output: &str) -> &str {
 }
 
 fn printable(text: &str) -> String {
-    clean(&Secrets::default().hide(text)).chars().take(300).collect()
+    clean(text).chars().take(300).collect()
 }

@@ -82,7 +82,7 @@ async fn starts_go_on_at_the_deadline_and_a_later_failure_is_recorded() {
     assert!(gate.next().await);
     let failures = fs::read_to_string(&gate.programs.failures).unwrap();
     assert!(failures.contains("slow failed (exit status: 3): refused\n"), "{failures}");
-    assert!(failures.contains("unsafe was not run"), "{failures}");
+    assert!(failures.contains("unsafe is not run"), "{failures}");
 }
 
 #[test]

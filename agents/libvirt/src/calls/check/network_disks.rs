@@ -4,11 +4,12 @@ use crate::calls::context::Context;
 use crate::network_disks::ceph::{Report, Task};
 use crate::network_disks::failure::Failure;
 use crate::network_disks::probe::Probe;
-use crate::threads::{in_parallel, lock};
+use crate::threads::in_batches;
 use belay_config::definition::{NetworkDisk, Server};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::command;
 use belay_system::address::addresses_in_time;
+use belay_system::lock;
 use std::time::{Duration, Instant};
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(8);
@@ -33,7 +34,7 @@ pub(super) fn findings(context: &Context, probes: &[(Probe, bool)]) -> Vec<Findi
             Err(failure) => vec![unusable(disk, &failure)],
         }
     };
-    in_parallel(probes, of_disk).concat()
+    in_batches(probes, of_disk).concat()
 }
 
 fn read(context: &Context, probe: &Probe) -> Result<Report, Failure> {

@@ -17,6 +17,7 @@ use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
 use belay_proto::witness::{Fault, Key};
 use belay_system::file::{Access, replace};
+use belay_system::lock;
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -25,7 +26,7 @@ use std::path::Path;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
-use threads::{Service, Wanted, lock, log, spawn};
+use threads::{Service, Wanted, log, spawn};
 
 /// How many messages may wait for a `belayd` that does not read them. Later ones are dropped.
 const NEWS_QUEUE: usize = 64;

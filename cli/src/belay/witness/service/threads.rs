@@ -2,11 +2,12 @@
 
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{News, Pace, Setup};
+use belay_system::lock;
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -31,10 +32,6 @@ pub(super) struct Service {
     pub(super) changed: Condvar,
     pub(super) news: SyncSender<News>,
     pub(super) daemon: Mutex<Option<Arc<UnixStream>>>,
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Writes a line to the journal.

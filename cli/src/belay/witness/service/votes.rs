@@ -2,10 +2,11 @@
 //!
 //! There is only one, so that a write of an abandoned attempt can never overtake that of a later one.
 
-use super::threads::{Service, lock};
+use super::threads::Service;
 use crate::shared::witness::votes::Votes;
 use belay_proto::witness::service::News;
 use belay_proto::witness::vote::{Call, Place};
+use belay_system::lock;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 

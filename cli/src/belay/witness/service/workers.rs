@@ -1,6 +1,6 @@
 //! The threads that write and read a witness, each with one call in flight.
 
-use super::threads::{Service, Wanted, lock, log, spawn};
+use super::threads::{Service, Wanted, log, spawn};
 use crate::shared::witness::file::{WitnessFile, fault_of};
 use crate::shared::witness::layout::{self, Slot};
 use crate::shared::witness::storage::check_mount;
@@ -9,6 +9,7 @@ use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Scan, Setup};
 use belay_proto::witness::{Fault, SLOTS, Witness};
 use belay_system::boot_time_ms;
+use belay_system::lock;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;

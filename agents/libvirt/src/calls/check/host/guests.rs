@@ -7,7 +7,7 @@ use crate::threads::spawn;
 use belay_config::definition::GuestCpu;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind, Found};
-use belay_system::in_parallel;
+use belay_system::{in_parallel, in_time};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,10 +34,7 @@ impl LocalHost {
     /// Queries libvirt. Returns an empty result after an error or a timeout.
     pub(super) fn ask(link: &Arc<ConnectionManager>) -> Self {
         let link = Arc::clone(link);
-        let read = move || Self::read(link.connection(WITHIN).ok()?.connect()).ok();
-        let (done, answer) = mpsc::channel();
-        spawn("check", move || drop(done.send(read())));
-        answer.recv_timeout(WITHIN).ok().flatten().unwrap_or_default()
+        in_time(WITHIN, move || Self::read(link.connection(WITHIN).ok()?.connect()).ok()).flatten().unwrap_or_default()
     }
 
     fn read(connect: &Connect) -> Result<Self, Error> {
