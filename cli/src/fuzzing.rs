@@ -25,20 +25,3 @@ pub fn receive_reply<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<(T,
         Client::of(ours).receive(Some(REPLY_TIMEOUT), true)
     })
 }
-
-/// Reads these bytes as each part of a witness, and returns how many valid records they contain.
-#[must_use]
-pub fn witness_records_in(bytes: &[u8]) -> usize {
-    use crate::shared::witness::layout::{Header, Slot, read_header, read_heartbeat, read_votes};
-    use belay_proto::witness::{Key, SLOTS, WitnessId};
-    let id = if let Header::Witness(id) = read_header(bytes) { id } else { WitnessId([0; 16]) };
-    let votes = read_votes(&Key([7; 32]), id, bytes).is_some_and(|records| records != Default::default());
-    let beats = (0..SLOTS).filter(|slot| matches!(read_heartbeat(&Key([7; 32]), id, *slot, bytes), Slot::Beat(..)));
-    beats.count() + usize::from(votes)
-}
-
-/// Reads these bytes as the content of a signed record of a witness, and returns how many kinds of record accept them.
-#[must_use]
-pub fn witness_kinds_if_signed(bytes: &[u8]) -> usize {
-    crate::shared::witness::layout::kinds_if_signed(bytes)
-}

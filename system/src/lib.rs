@@ -23,7 +23,7 @@ mod threads;
 mod waker;
 mod watchdog;
 
-use std::io;
+use std::io::{self, Read};
 
 pub use address::{addresses, addresses_in_time, is_own, reachable, reachable_in_time};
 pub use file::{Exposed, OpenError, Scratch, link_backup, modified_ms, open, open_protected, rename_to_backup};
@@ -47,4 +47,23 @@ pub fn boot_id() -> io::Result<String> {
 pub fn boot_time_ms() -> u64 {
     let time = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from);
     time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// The system's description of an error, without the `(os error N)` that Rust appends.
+#[must_use]
+pub fn describe(error: &io::Error) -> String {
+    // An error about a temporary file has no `raw_os_error`. The number appears only in its text, followed by the name
+    // of that file, so cut the text there.
+    let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
+    error.raw_os_error().map_or_else(text, |number| nix::Error::from_raw(number).desc().to_owned())
+}
+
+/// Random bytes for keys, codes and ids.
+///
+/// # Errors
+/// Without `/dev/urandom`.
+pub fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(bytes)
 }

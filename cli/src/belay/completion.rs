@@ -12,8 +12,6 @@ use belay_proto::control::Status;
 use clap::{Arg, Command};
 use clap_complete::{ArgValueCompleter, CompletionCandidate};
 use std::ffi::OsStr;
-use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
 
 /// The timeout for fetching names. It is short, because the shell is blocked meanwhile.

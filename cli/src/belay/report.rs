@@ -4,7 +4,6 @@
 //! Most files are the output of other `belay` commands and of system tools. These run in parallel, because on a broken
 //! host each of them may run into its timeout.
 
-use crate::shared::client::describe;
 use crate::shared::config::definition_files;
 use crate::shared::config::versions::Versions;
 use crate::shared::console::{Console, Failure};
@@ -15,6 +14,7 @@ use belay_config::edit::escaped;
 use belay_config::{definition_without_secrets, for_report, is_secret, mask_output, secrets};
 use belay_proto::Span;
 use belay_system::Scratch;
+use belay_system::describe;
 use belay_system::program::Program;
 use belay_system::secrets::Secrets;
 use clap::Args;

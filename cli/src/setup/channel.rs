@@ -7,7 +7,6 @@
 //! empty part.
 
 use super::code::Code;
-use crate::shared::client;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use snow::{Builder, HandshakeState, TransportState};
@@ -48,7 +47,7 @@ fn reason(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => "the other host did not answer in time".to_owned(),
         io::ErrorKind::UnexpectedEof => "the other host closed it".to_owned(),
-        _ => client::describe(error),
+        _ => belay_system::describe(error),
     }
 }
 

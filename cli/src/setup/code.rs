@@ -1,7 +1,6 @@
 //! The one-time code with which a host joins. It is short enough to type, and too long to guess.
 
 use crate::shared::console::Failure;
-use crate::shared::random;
 use std::fmt;
 use std::io;
 use std::str::FromStr;
@@ -18,7 +17,7 @@ pub(crate) struct Code(String);
 
 impl Code {
     pub(crate) fn new() -> io::Result<Self> {
-        let bytes: [u8; LENGTH] = random::bytes()?;
+        let bytes: [u8; LENGTH] = belay_system::random_bytes()?;
         Ok(Self(bytes.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect()))
     }
 

@@ -7,6 +7,7 @@ use belay_proto::control::{
     ControlError, DEFAULT_SOCKET, INTERFACE_NAME, Method, REPLY_TIMEOUT, Status, StatusParameters,
 };
 use belay_proto::text;
+use belay_system::describe;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt};
 use nix::sys::time::TimeVal;
@@ -52,14 +53,6 @@ pub enum ClientError {
 /// Opens a new connection, and returns the status of the cluster.
 pub(crate) fn status_at(socket: &Path) -> Result<Status, ClientError> {
     Client::connect(socket)?.status()
-}
-
-/// The system's description of an error, without the `(os error N)` that Rust appends.
-pub(crate) fn describe(error: &io::Error) -> String {
-    // An error about a temporary file has no `raw_os_error`. The number appears only in its text, followed by the name
-    // of that file, so cut the text there.
-    let text = || error.to_string().split(" (os error ").next().unwrap_or_default().to_owned();
-    error.raw_os_error().map_or_else(text, |number| Errno::from_raw(number).desc().to_owned())
 }
 
 /// The advice for an unreachable daemon.

@@ -1,8 +1,9 @@
 //! A command's input and output, and the properties of the terminal. Tests use buffers instead.
 
-use super::client::{ClientError, describe};
+use super::client::ClientError;
 use belay_proto::Timestamp;
 use belay_proto::text::is_printable;
+use belay_system::describe;
 use jiff::tz::TimeZone;
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 use serde::Serialize;

@@ -18,7 +18,6 @@ pub(crate) mod names;
 pub(crate) mod network;
 pub(crate) mod paths;
 pub(crate) mod planned;
-pub(crate) mod random;
 pub(crate) mod request;
 pub(crate) mod second_link;
 pub(crate) mod service_check;

@@ -59,7 +59,7 @@ fn ping_one(cluster: &Cluster, host: &Node) -> Ping {
         match Echo::open(SocketAddr::new(address, 0)) {
             Ok(echo) if echo.is_this_host() => obstacle = format!("{address} is an address of this host"),
             Ok(echo) => echoes.push(echo),
-            Err(error) => obstacle = super::client::describe(&error),
+            Err(error) => obstacle = belay_system::describe(&error),
         }
     }
     if echoes.is_empty() {

@@ -11,7 +11,7 @@ use super::slots::Slots;
 use belay_system::lock;
 use std::io;
 use std::os::fd::AsFd;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::net::{UnixListener, UnixStream};

@@ -11,6 +11,7 @@ mod pipes;
 #[cfg(test)]
 mod tests;
 
+use crate::describe;
 use child::Child;
 use nix::poll::{PollFd, PollTimeout, poll};
 use pipes::Pipes;
@@ -90,10 +91,6 @@ pub enum Cause {
     /// It was killed after this many bytes.
     #[error("printed more than {0} bytes")]
     TooMuchOutput(usize),
-}
-
-fn describe(error: &io::Error) -> String {
-    error.raw_os_error().map_or_else(|| error.to_string(), |number| nix::Error::from_raw(number).desc().to_owned())
 }
 
 impl Program {

@@ -154,7 +154,8 @@ fn crates_depend_only_on_the_crates_below_them() {
         ("belay-agent-libvirt", &["belay-proto", "belay-config", "belay-system"]),
         ("belay-agent-resources", &["belay-proto", "belay-system"]),
         ("fence-belay-demo", &["belay-system"]),
-        ("belay-cli", &["belay-proto", "belay-config", "belay-system", "belay-engine"]),
+        ("belay-witness", &["belay-proto", "belay-system"]),
+        ("belay-cli", &["belay-proto", "belay-config", "belay-system", "belay-engine", "belay-witness"]),
     ]);
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
     let out = Command::new(cargo)

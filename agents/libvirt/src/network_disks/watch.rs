@@ -21,11 +21,11 @@ use super::probe::Probe;
 use crate::domains::Domains;
 use crate::link::ConnectionManager;
 use crate::log::log;
-use crate::threads::{in_batches, spawn};
+use crate::threads::in_batches;
 use crate::{lookup, native};
 use belay_config::definition::{Drive, Location, NetworkDisk};
 use std::collections::BTreeMap;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use virt::connect::Connect;
 

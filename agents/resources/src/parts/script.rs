@@ -13,7 +13,7 @@ use belay_proto::tree::Check;
 use belay_system::lock;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 /// The exit status of `status` after a stop. After a crash it is 1 or 2, because a pid file or a lock is left.

@@ -14,7 +14,6 @@ use belay_proto::control::Status;
 use belay_proto::{DefinitionText, ServiceName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::mpsc;
 use std::time::Duration;
 
 /// The timeout for reading a file's modification time, because shared storage may hang.

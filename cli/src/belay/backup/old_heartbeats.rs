@@ -3,12 +3,13 @@
 //! Unlike ping, this also finds a host that is cut off from the network of the new cluster, or has another address.
 
 use crate::shared::console::{Console, Failure, plain};
-use crate::shared::witness::{saved_setup, watch};
+use crate::shared::witness::saved_setup;
 use belay_config::Cluster;
 use belay_config::definition::Layer;
 use belay_proto::backup::SavedCluster;
 use belay_proto::witness::Witness;
 use belay_proto::{DefinitionText, ServiceName};
+use belay_witness::watch;
 use std::collections::BTreeMap;
 
 /// Fails if a heartbeat advances on a witness that the backup names.

@@ -2,11 +2,11 @@
 //! interpreted by a shell.
 
 use crate::shared::checks::command;
-use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
 use crate::shared::doctor::problem::{self, DoctorReport};
 use belay_proto::repair::{Repair, Step};
 use belay_proto::text::clean;
+use belay_system::describe;
 use belay_system::program::Program;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -20,10 +20,10 @@ mod services;
 mod toposort;
 mod vms;
 
-use crate::shared::client::describe;
 use crate::shared::config::corosync::{present, with_present_addresses};
 use crate::shared::console::{Console, Failure};
 use belay_config::corosync;
+use belay_system::describe;
 use clap::Subcommand;
 use std::collections::HashSet;
 use std::fs::File;

@@ -1,12 +1,12 @@
 //! `belay vm use-disk`: tells the cluster which image a VM's disk must use from its next start.
 
 use super::validation;
-use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
 use crate::shared::request::run_for_cluster;
 use belay_config::definition::{with_file, with_name};
 use belay_proto::ServiceName;
 use belay_proto::entry::ClusterRequest;
+use belay_system::describe;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;

@@ -1,16 +1,11 @@
 //! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
 
 use super::{status, users, vote};
-use crate::shared::client::describe;
 use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
 use crate::shared::config::versions::protocol_in_force;
 use crate::shared::config::witness::edits;
 use crate::shared::console::{Console, Failure, declines, plain};
 use crate::shared::daemon::connect;
-use crate::shared::witness::create::{self, Content, Device};
-use crate::shared::witness::file::is_device;
-use crate::shared::witness::layout::BYTES;
-use crate::shared::witness::{storage, watch};
 use belay_config::Cluster;
 use belay_config::model::{WatchdogUse, WitnessUse};
 use belay_proto::alarm::AlarmKind;
@@ -18,7 +13,12 @@ use belay_proto::control::Status;
 use belay_proto::text::word;
 use belay_proto::witness::{Witness, WitnessId};
 use belay_proto::{Code, FeatureGate, NodeMode};
+use belay_system::describe;
 use belay_system::mounts::Mounts;
+use belay_witness::BYTES;
+use belay_witness::create::{self, Content, Device};
+use belay_witness::is_device;
+use belay_witness::{storage, watch};
 use serde_json::json;
 use std::fmt::Display;
 use std::io::ErrorKind;

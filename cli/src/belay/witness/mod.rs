@@ -1,7 +1,6 @@
 //! `belay witness`: the heartbeats on the shared storage.
 
 mod init;
-mod service;
 mod status;
 mod take_over;
 mod users;
@@ -11,6 +10,7 @@ use crate::shared::config::change::{ActiveConfig, Approval};
 use crate::shared::config::edits::make;
 use crate::shared::config::witness::{edits, take_vote};
 use crate::shared::console::{Console, Failure};
+use crate::shared::paths::state_dir;
 use clap::Subcommand;
 use std::path::{Path, PathBuf};
 
@@ -107,7 +107,7 @@ pub(super) fn run(socket: &Path, command: WitnessCommand, console: &mut Console)
         WitnessCommand::Disable { approval } => without_vote(socket, &[("use", "never")], approval, console),
         WitnessCommand::TakeOver(options) => take_over::run(socket, &options, console),
         WitnessCommand::Enable { approval } => make(socket, &edits(&[("use", "")]), approval, console),
-        WitnessCommand::Serve => service::run(socket),
+        WitnessCommand::Serve => match belay_witness::service::run(socket, &state_dir()).map_err(Failure::of)? {},
     }
 }
 

@@ -18,7 +18,6 @@ use belay_system::device::overlap;
 use belay_system::program::Program;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::mpsc;
 use std::time::Duration;
 
 /// A path can lead through storage that hangs.

@@ -5,13 +5,13 @@ use crate::shared::config::corosync::hand_written;
 use crate::shared::config::fallback::ride_out;
 use crate::shared::config::witness::give_vote;
 use crate::shared::console::{Console, Failure, plain};
-use crate::shared::witness::storage;
 use belay_config::Cluster;
 use belay_config::corosync::has_witness_device;
 use belay_config::model::WitnessUse;
 use belay_proto::Span;
 use belay_proto::control::Status;
 use belay_proto::witness::Fault;
+use belay_witness::storage;
 use std::path::Path;
 
 /// Must pass before anything is written, because a new witness may replace the one that has the vote.

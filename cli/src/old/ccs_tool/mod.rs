@@ -4,7 +4,6 @@
 mod lists;
 
 use crate::old::shared::command::{Arguments, OldCommand};
-use crate::shared::client::describe;
 use crate::shared::config::change::apply_quietly;
 use crate::shared::config::edits::setting;
 use crate::shared::config::findings::{cluster_of, read};
@@ -18,6 +17,7 @@ use belay_config::Cluster;
 use belay_config::edit::{self, Attributes, Edit, Subject, escaped};
 use belay_config::model::{Device, FenceDevice, Method, Node};
 use belay_proto::text::word;
+use belay_system::describe;
 use belay_system::program::{Cause, Program};
 use belay_system::replace_text;
 use std::path::{Path, PathBuf};

@@ -15,11 +15,12 @@ mod text;
 mod xml;
 
 use crate::old::shared::{command, ring};
-use crate::shared::client::{ClientError, advice, describe, status_at};
+use crate::shared::client::{ClientError, advice, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::{names, warning};
 use belay_proto::control::{ControlError, ServiceStatus, Status};
 use belay_proto::{ServiceState, Timestamp};
+use belay_system::describe;
 use options::{Format, Options, Parsed, Subject};
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! What `clusvcadm` says if the daemon does not answer.
 
-use crate::shared::client::{ClientError, advice, describe};
+use crate::shared::client::{ClientError, advice};
 use crate::shared::console::Failure;
+use belay_system::describe;
 
 pub(super) fn not_connected(what: &str, error: &ClientError) -> Failure {
     let hint = match error {

@@ -3,7 +3,7 @@
 //! It never sends [`Order::Watch`], which would replace the services that `belayd` has given to the agent.
 
 use super::operation::{Operation, failed};
-use crate::shared::client::{ClientError, describe, status_at};
+use crate::shared::client::{ClientError, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::paths::path_from;
 use belay_proto::control::REPLY_TIMEOUT;
@@ -11,6 +11,7 @@ use belay_proto::resources::{self, Answer, Call, Message, Order, Presence};
 use belay_proto::text::word;
 use belay_proto::tree::ResourceGroup;
 use belay_proto::{ServiceName, ServiceState, Span};
+use belay_system::describe;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;

@@ -9,9 +9,9 @@ mod redfish;
 
 use super::fence_agent::OwnDevice;
 use super::options::{self, BmcProtocol, HostArgs};
-use crate::shared::client::describe;
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::Attributes;
+use belay_system::describe;
 use login::Login;
 use redfish::Redfish;
 use std::fs;

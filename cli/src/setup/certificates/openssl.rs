@@ -1,7 +1,7 @@
 //! Runs the `openssl` program to create and verify certificates.
 
-use crate::shared::client::describe;
 use crate::shared::console::Failure;
+use belay_system::describe;
 use belay_system::file::Scratch;
 use belay_system::program::Program;
 use std::fs::{self, OpenOptions};

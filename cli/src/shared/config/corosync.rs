@@ -4,7 +4,6 @@
 use super::findings::cluster_of;
 use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, corosync_conf};
-use crate::shared::random;
 use belay_config::{Cluster, corosync, decode, edit};
 use belay_proto::NodeId;
 use belay_system::program::Program;
@@ -80,7 +79,7 @@ pub(crate) fn refuse_here(text: &str, me: Option<NodeId>) -> Result<(), Failure>
 
 /// A new key for the whole cluster.
 pub(crate) fn new_key() -> io::Result<[u8; KEY_BYTES]> {
-    random::bytes()
+    belay_system::random_bytes()
 }
 
 /// The shell command that starts the cluster on a new host.

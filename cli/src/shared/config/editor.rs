@@ -1,7 +1,7 @@
 //! Runs the administrator's editor.
 
-use crate::shared::client::describe;
 use crate::shared::console::Failure;
+use belay_system::describe;
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

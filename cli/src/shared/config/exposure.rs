@@ -7,10 +7,9 @@ use belay_proto::ServiceName;
 use belay_system::{Exposed, OpenError, open_protected, passwords_exposed};
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
 use std::time::Duration;
-use std::{io, thread};
 
 /// The time limit for checking definitions, because their storage may hang.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);

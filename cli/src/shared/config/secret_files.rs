@@ -6,11 +6,11 @@
 use super::fence_agents;
 use super::findings::cluster_of;
 use super::versions::text_in_force;
-use crate::shared::client::describe;
 use crate::shared::console::Failure;
 use belay_config::edit::Attributes;
 use belay_config::template::{self, secret_from_file};
 use belay_config::{Cluster, FenceAgent};
+use belay_system::describe;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};

@@ -4,7 +4,7 @@
 //! forwarded from another host. Commands read the directory themselves only if no daemon is running, or if it is too
 //! old to have these methods.
 
-use crate::shared::client::{Client, ClientError, describe, status_at};
+use crate::shared::client::{Client, ClientError, status_at};
 use crate::shared::console::Failure;
 use crate::shared::daemon::refused;
 use crate::shared::paths::state_dir;
@@ -13,6 +13,7 @@ use belay_proto::control::{
     VersionsReply, folder_of_vm,
 };
 use belay_proto::{Protocol, ServiceName, Timestamp};
+use belay_system::describe;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

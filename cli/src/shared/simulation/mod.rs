@@ -8,7 +8,7 @@ pub(crate) mod warnings;
 
 pub(crate) use survival::survival;
 
-use super::client::{Client, describe};
+use super::client::Client;
 use super::console::Failure;
 use super::daemon::{connect, refused};
 use belay_engine::state::State;
@@ -17,6 +17,7 @@ use belay_proto::control::SnapshotParameters;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName};
+use belay_system::describe;
 use moves::{Action, Move};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

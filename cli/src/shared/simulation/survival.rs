@@ -2,7 +2,7 @@
 
 use belay_engine::what_if::{Survival, WhatIf, WhatIfError, possible_losses};
 use belay_system::in_parallel;
-use std::{panic, thread};
+use std::thread;
 
 /// The limit on threads, because each needs its own copy of the state, and the host's memory and CPUs are meant for its
 /// VMs.

@@ -3,7 +3,6 @@
 
 use super::program::{command, last_error};
 use crate::link::ConnectionManager;
-use crate::threads::spawn;
 use belay_config::definition::GuestCpu;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind, Found};
@@ -13,7 +12,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsRawFd;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 use virt::connect::Connect;
 use virt::error::Error;

@@ -6,9 +6,9 @@
 //! Whoever controls the storage could try to make root write elsewhere, and an administrator may reuse the device for
 //! other data. So no symbolic link in a shared directory is followed, and the header is checked before every write.
 
-use super::layout::{self, BLOCK, Header};
-use crate::shared::client::describe;
+use crate::layout::{self, BLOCK, Header};
 use belay_proto::witness::{Fault, Witness, WitnessId};
+use belay_system::describe;
 use belay_system::file::as_root_or_owner;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{O_DIRECT, O_DIRECTORY, O_DSYNC, O_NOFOLLOW, O_PATH};
@@ -28,7 +28,9 @@ pub(crate) struct WitnessFile {
     id: WitnessId,
 }
 
-pub(crate) fn is_device(path: &str) -> bool {
+/// Whether the path of a witness is that of a block device, and not of a directory.
+#[must_use]
+pub fn is_device(path: &str) -> bool {
     Path::new(path).starts_with("/dev")
 }
 
@@ -41,7 +43,7 @@ pub(crate) fn fault_of(error: &io::Error) -> Fault {
 }
 
 /// A path that leads to an open file, whatever has happened to its name since.
-pub(super) fn path_of(file: &File) -> PathBuf {
+pub(crate) fn path_of(file: &File) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
@@ -51,13 +53,13 @@ fn refer_to(path: &Path, flags: i32) -> io::Result<File> {
 }
 
 /// Refers to a directory, and fails if its path contains a symbolic link.
-pub(super) fn real_directory(path: &Path) -> io::Result<File> {
+pub(crate) fn real_directory(path: &Path) -> io::Result<File> {
     let directory = refer_to(path, O_DIRECTORY | O_NOFOLLOW)?;
     if fs::read_link(path_of(&directory))? == path { Ok(directory) } else { Err(ErrorKind::InvalidData.into()) }
 }
 
 /// Runs `access` as root or, with `root_squash`, as the owner of a shared directory.
-pub(super) fn with_access_to<T: Send>(directory: &Path, access: impl Fn() -> io::Result<T> + Send) -> io::Result<T> {
+pub(crate) fn with_access_to<T: Send>(directory: &Path, access: impl Fn() -> io::Result<T> + Send) -> io::Result<T> {
     // The other ids must not outlast the call, so it gets a thread of its own.
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
@@ -89,7 +91,7 @@ fn refresh_names(witness: &Witness) -> io::Result<()> {
 
 /// Opens a file for direct I/O. Where the file system lacks that, the other hosts' heartbeats may be seen late or never,
 /// which raises an alarm and is otherwise harmless. Ballots and claims are refused there.
-pub(super) fn open_direct(path: &Path, writes: bool, flags: i32) -> io::Result<File> {
+pub(crate) fn open_direct(path: &Path, writes: bool, flags: i32) -> io::Result<File> {
     let open = |more| OpenOptions::new().read(true).write(writes).custom_flags(O_DSYNC | flags | more).open(path);
     open(O_DIRECT).or_else(|error| if error.kind() == ErrorKind::InvalidInput { open(0) } else { Err(error) })
 }
@@ -101,12 +103,12 @@ fn with_buffer<T>(bytes: usize, access: impl FnOnce(&mut [u8]) -> T) -> T {
     access(&mut buffer[start..start + bytes])
 }
 
-pub(super) fn read_at(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_at(file: &File, offset: u64, bytes: usize) -> io::Result<Vec<u8>> {
     with_buffer(bytes, |buffer| file.read_exact_at(buffer, offset).map(|()| buffer.to_vec()))
 }
 
 /// Writes `content`, filled up with zeros to whole blocks.
-pub(super) fn write_at(file: &File, offset: usize, content: &[u8]) -> io::Result<()> {
+pub(crate) fn write_at(file: &File, offset: usize, content: &[u8]) -> io::Result<()> {
     with_buffer(content.len().next_multiple_of(BLOCK), |buffer| {
         buffer[..content.len()].copy_from_slice(content);
         file.write_all_at(buffer, offset as u64)
@@ -147,27 +149,27 @@ impl WitnessFile {
         self.write_block(layout::offset(slot), record)
     }
 
-    pub(super) fn write_block(&self, offset: usize, record: &[u8]) -> io::Result<()> {
+    pub(crate) fn write_block(&self, offset: usize, record: &[u8]) -> io::Result<()> {
         self.read(0)?;
         write_at(&self.file, offset, record)
     }
 
     /// Reads the ballots and claims of the first `slots` slots.
-    pub(super) fn read_votes(&self, slots: u16) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_votes(&self, slots: u16) -> io::Result<Vec<u8>> {
         let first = layout::votes_offset(0);
         read_at(&self.file, first as u64, layout::votes_offset(slots) - first)
     }
 
     /// Whether reads and writes bypass this host's cache.
-    pub(super) fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         fcntl(&self.file, FcntlArg::F_GETFL).is_ok_and(|flags| flags & O_DIRECT != 0)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::create;
     use super::*;
+    use crate::create;
     use std::os::unix::fs::symlink;
 
     fn new_witness() -> (tempfile::TempDir, Witness, PathBuf) {

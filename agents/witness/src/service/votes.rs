@@ -3,7 +3,7 @@
 //! There is only one, so that a write of an abandoned attempt can never overtake that of a later one.
 
 use super::threads::Service;
-use crate::shared::witness::votes::Votes;
+use crate::votes::Votes;
 use belay_proto::witness::service::News;
 use belay_proto::witness::vote::{Call, Place};
 use belay_system::lock;

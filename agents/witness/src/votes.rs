@@ -1,19 +1,19 @@
 //! Reads and writes the ballots and claims on a witness that has a vote.
 
-use super::file::{WitnessFile, fault_of};
-use super::{layout, storage};
+use crate::file::{WitnessFile, fault_of};
+use crate::{layout, storage};
 use belay_proto::witness::vote::{Call, Place, Records};
 use belay_proto::witness::{Fault, SLOTS};
 
 /// The open witness.
 #[derive(Debug)]
-pub(crate) struct Votes {
+pub struct Votes {
     file: WitnessFile,
 }
 
 impl Votes {
     /// Refuses storage on which a host could miss the other's write, or on which its own could be reordered.
-    pub(crate) fn open(place: &Place) -> Result<Self, Fault> {
+    pub fn open(place: &Place) -> Result<Self, Fault> {
         storage::check_mount(&place.witness.path, true)?;
         let file = WitnessFile::open(&place.witness, true).map_err(|error| fault_of(&error))?;
         if !file.is_direct() {
@@ -26,7 +26,8 @@ impl Votes {
         self.file.is_current(&place.witness)
     }
 
-    pub(crate) fn call(&self, place: &Place, call: &Call) -> Result<Records, Fault> {
+    /// Carries out one step of a claim, and returns the records that it has read.
+    pub fn call(&self, place: &Place, call: &Call) -> Result<Records, Fault> {
         if place.slot >= place.slots || place.slots > SLOTS {
             return Err(Fault::Fails("the witness has no slot for this host".to_owned()));
         }

@@ -1,9 +1,9 @@
 //! The threads that write and read a witness, each with one call in flight.
 
 use super::threads::{Service, Wanted, log, spawn};
-use crate::shared::witness::file::{WitnessFile, fault_of};
-use crate::shared::witness::layout::{self, Slot};
-use crate::shared::witness::storage::check_mount;
+use crate::file::{WitnessFile, fault_of};
+use crate::layout::{self, Slot};
+use crate::storage::check_mount;
 use belay_proto::Span;
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{Beat, News, Scan, Setup};

@@ -30,7 +30,7 @@ use sha2::Sha256;
 
 pub(crate) const BLOCK: usize = 4096;
 /// The size of a witness.
-pub(crate) const BYTES: usize = (1 + 5 * SLOTS as usize) * BLOCK;
+pub const BYTES: usize = (1 + 5 * SLOTS as usize) * BLOCK;
 
 const MAGIC: &[u8; 8] = b"BELAYWIT";
 const FORMAT: u32 = 1;
@@ -367,7 +367,7 @@ mod tests {
 
     #[test]
     fn the_witness_of_release_0_4_0_opens_whole() {
-        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/data/stores/f2beb3b");
+        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores/f2beb3b");
         let settings = std::fs::read(format!("{stored}/node1/witness.json")).unwrap();
         let settings: serde_json::Value = serde_json::from_slice(&settings).unwrap();
         let key: Key = serde_json::from_value(settings["key"].clone()).unwrap();

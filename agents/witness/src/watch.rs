@@ -1,7 +1,7 @@
 //! Watches witnesses for hosts that are running, for commands that cannot ask the cluster.
 
-use super::file::{FOLDER, WitnessFile, fault_of, with_access_to};
-use super::layout::{Slot, read_heartbeat, record_of};
+use crate::file::{FOLDER, WitnessFile, fault_of, with_access_to};
+use crate::layout::{Slot, read_heartbeat, record_of};
 use belay_proto::hash;
 use belay_proto::witness::{Fault, Key, SLOTS, Witness};
 use belay_system::{each_in_time, in_time};
@@ -18,20 +18,20 @@ const FOUND_MAX: usize = 32;
 
 /// The slots whose heartbeats have changed on a witness.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Changes {
+pub struct Changes {
     /// The records were signed with the given key.
-    pub(crate) signed: BTreeSet<u16>,
+    pub signed: BTreeSet<u16>,
     /// They were not, so they are those of another cluster, or forged.
-    pub(crate) other: BTreeSet<u16>,
+    pub other: BTreeSet<u16>,
 }
 
 /// How long to watch hosts with this token timeout.
-pub(crate) fn duration(token_ms: u32) -> Duration {
+pub fn duration(token_ms: u32) -> Duration {
     Duration::from_millis(2 * u64::from(token_ms)).max(Duration::from_secs(3))
 }
 
 /// Watches all witnesses at once.
-pub(crate) fn changes(witnesses: &[Witness], key: Option<&Key>, duration: Duration) -> Vec<Result<Changes, Fault>> {
+pub fn changes(witnesses: &[Witness], key: Option<&Key>, duration: Duration) -> Vec<Result<Changes, Fault>> {
     let items = witnesses.iter().map(|witness| (witness.clone(), key.cloned()));
     let results =
         each_in_time(items, duration + OVERDUE, move |(witness, key)| watch(&witness, key.as_ref(), duration));
@@ -69,15 +69,17 @@ fn watch(witness: &Witness, key: Option<&Key>, duration: Duration) -> io::Result
 
 /// Why a search for witnesses is incomplete.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Incomplete {
+pub enum Incomplete {
+    /// The search has timed out.
     #[error("the storage does not respond")]
     Hangs,
+    /// It has stopped at its limit.
     #[error("there are more than {FOUND_MAX} files in directories named {FOLDER}")]
     TooMany,
 }
 
 /// The witnesses of any cluster in the directories of these files, and in the directories above them.
-pub(crate) fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete> {
+pub fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete> {
     let list = |directory: &Path| {
         let read = || Ok(Vec::from_iter(fs::read_dir(directory.join(FOLDER))?.flatten().take(FOUND_MAX + 1)));
         let entries = with_access_to(directory, read).into_iter().flatten();
@@ -100,8 +102,8 @@ pub(crate) fn beside(files: BTreeSet<String>) -> Result<Vec<Witness>, Incomplete
 
 #[cfg(test)]
 mod tests {
-    use super::super::{create, layout};
     use super::*;
+    use crate::{create, layout};
     use belay_proto::NodeId;
     use belay_proto::witness::service::Beat;
 

@@ -1,6 +1,6 @@
 //! Which storage can hold a witness. All hosts must see each other's writes there, also while one of them is dead.
 
-use super::file::{fault_of, is_device};
+use crate::file::{fault_of, is_device};
 use belay_proto::witness::Fault;
 use belay_system::mounts::{Mount, Mounts};
 use std::fs;
@@ -17,26 +17,32 @@ const RBD_EXCLUSIVE_LOCK: u64 = 1 << 2;
 
 /// Why a directory or a device cannot hold a witness.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Unsuitable {
+pub enum Unsuitable {
+    /// The directory is local.
     #[error("it is not on a shared file system, such as NFS. Mount that first, or use a small LUN or RBD image")]
     NotShared,
+    /// It is on this cluster file system.
     #[error("on {0}, a read can wait for the locks of a dead host. Use a small LUN or RBD image on the same storage")]
     Locking(String),
+    /// The mount is read-only.
     #[error("it is mounted read-only")]
     ReadOnly,
+    /// The device is on DRBD.
     #[error("with DRBD, a host that is cut off writes only to its own copy, where no other host sees it")]
     Drbd,
+    /// The RBD image has this feature.
     #[error(
         "with the feature exclusive-lock, only one host at a time can write. Create the image with: rbd create \
          POOL/belay-witness --size 8M --image-feature layering"
     )]
     ExclusiveLock,
+    /// The NFS mount gives up on writes.
     #[error("it is mounted with soft, so a write that has failed may still land later. Mount it with hard")]
     Soft,
 }
 
 /// Checks the file system of a witness before it is opened. A device needs no check here.
-pub(crate) fn check_mount(path: &str, votes: bool) -> Result<(), Fault> {
+pub fn check_mount(path: &str, votes: bool) -> Result<(), Fault> {
     if is_device(path) {
         return Ok(());
     }
@@ -54,7 +60,7 @@ pub(crate) fn check_mount(path: &str, votes: bool) -> Result<(), Fault> {
 }
 
 /// The mount of a directory, whose path must not contain symbolic links.
-pub(crate) fn shared_mount<'a>(mounts: &'a Mounts, directory: &Path) -> Result<&'a Mount, Unsuitable> {
+pub fn shared_mount<'a>(mounts: &'a Mounts, directory: &Path) -> Result<&'a Mount, Unsuitable> {
     let mount = mounts.containing(directory).ok_or(Unsuitable::NotShared)?;
     if LOCKING.contains(&mount.kind.as_str()) || mount.source == "ceph-fuse" {
         Err(Unsuitable::Locking(mount.kind.replace("fuse", "ceph")))
@@ -68,7 +74,7 @@ pub(crate) fn shared_mount<'a>(mounts: &'a Mounts, directory: &Path) -> Result<&
 }
 
 /// Checks the block device with this number, and those from which it is built.
-pub(crate) fn check_device(number: u64) -> Result<(), Unsuitable> {
+pub fn check_device(number: u64) -> Result<(), Unsuitable> {
     check_in_sysfs(Path::new("/sys"), &belay_system::device::in_sysfs(number))
 }
 

@@ -1,8 +1,8 @@
 //! Chooses the file system for an automatic witness, creates the witness there, and deletes unused ones.
 
 use super::threads::{Service, log};
-use crate::shared::witness::create;
-use crate::shared::witness::storage::shared_mount;
+use crate::create;
+use crate::storage::shared_mount;
 use belay_proto::witness::Witness;
 use belay_proto::witness::service::{News, Order};
 use belay_system::mounts::Mounts;

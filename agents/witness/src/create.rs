@@ -1,9 +1,9 @@
 //! Makes a new witness in a shared directory or on a block device, without overwriting any data.
 
-use super::file::{FOLDER, open_direct, path_of, read_at, real_directory, with_access_to, write_at};
-use super::layout::{self, BLOCK, Header};
-use crate::shared::random;
+use crate::file::{FOLDER, open_direct, path_of, read_at, real_directory, with_access_to, write_at};
+use crate::layout::{self, BLOCK, Header};
 use belay_proto::witness::{Witness, WitnessId};
+use belay_system::random_bytes;
 use nix::libc::O_EXCL;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom};
@@ -21,8 +21,9 @@ fn format(file: &File, id: WitnessId) -> io::Result<()> {
     file.sync_all()
 }
 
-pub(crate) fn in_directory(directory: &Path) -> io::Result<WitnessId> {
-    let id = WitnessId(random::bytes()?);
+/// Creates a witness in a shared directory.
+pub fn in_directory(directory: &Path) -> io::Result<WitnessId> {
+    let id = WitnessId(random_bytes()?);
     with_access_to(directory, || {
         let parent = real_directory(directory)?;
         match DirBuilder::new().mode(0o700).create(path_of(&parent).join(FOLDER)) {
@@ -52,30 +53,35 @@ pub(crate) fn delete(witness: &Witness) -> io::Result<()> {
 
 /// A block device that nothing else on this host has mounted or assembled.
 #[derive(Debug)]
-pub(crate) struct Device {
+pub struct Device {
     file: File,
-    pub(crate) bytes: u64,
+    /// Its size.
+    pub bytes: u64,
 }
 
 /// What a device holds.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Content {
+pub enum Content {
+    /// Only zeros.
     Nothing,
+    /// A witness with this id.
     Witness(WitnessId),
+    /// A witness in the format of a later release.
     NewerWitness,
     /// Other data, of which the first byte is at this offset.
     Data(u64),
 }
 
 impl Device {
-    pub(crate) fn open(path: &Path) -> io::Result<Self> {
+    /// Opens it exclusively.
+    pub fn open(path: &Path) -> io::Result<Self> {
         let mut file = open_direct(path, true, O_EXCL)?;
         let bytes = file.seek(SeekFrom::End(0))?;
         Ok(Self { file, bytes })
     }
 
     /// Reads the whole device. Signatures as `blkid` knows them would miss encrypted data and raw database volumes.
-    pub(crate) fn content(&self) -> io::Result<Content> {
+    pub fn content(&self) -> io::Result<Content> {
         let found = match layout::read_header(&read_at(&self.file, 0, BLOCK)?) {
             Header::Witness(id) => Content::Witness(id),
             Header::Newer => return Ok(Content::NewerWitness),
@@ -97,8 +103,9 @@ impl Device {
         Ok(found)
     }
 
-    pub(crate) fn format(&self) -> io::Result<WitnessId> {
-        let id = WitnessId(random::bytes()?);
+    /// Writes a new witness over its content.
+    pub fn format(&self) -> io::Result<WitnessId> {
+        let id = WitnessId(random_bytes()?);
         format(&self.file, id).map(|()| id)
     }
 }

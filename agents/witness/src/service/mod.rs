@@ -9,20 +9,17 @@ mod threads;
 mod votes;
 mod workers;
 
-use crate::shared::console::Failure;
-use crate::shared::paths::state_dir;
-use crate::shared::random;
-use crate::shared::witness::saved_setup;
 use belay_proto::witness::hand_over::Message;
 use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
 use belay_proto::witness::{Fault, Key};
 use belay_system::file::{Access, replace};
-use belay_system::lock;
+use belay_system::{describe, lock, random_bytes};
+use std::convert::Infallible;
 use std::fs::{self, Permissions};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
@@ -32,20 +29,46 @@ use threads::{Service, Wanted, log, spawn};
 const NEWS_QUEUE: usize = 64;
 const SAVE_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) fn run(control_socket: &Path) -> Result<u8, Failure> {
+/// Why the service has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum ServiceError {
+    /// Another process has its socket.
+    #[error("belay-witness.service is running already")]
+    AlreadyRunning,
+    /// This step has failed.
+    #[error("cannot {0}: {cause}", cause = describe(.1))]
+    Io(String, io::Error),
+}
+
+/// The last setup that `belayd` has given to the service, in this boot or an earlier one.
+#[must_use]
+pub fn saved_setup(state_dir: &Path) -> Option<Setup> {
+    serde_json::from_slice(&fs::read(state_dir.join(SAVED)).ok()?).ok()?
+}
+
+/// Runs the service for the daemon with this socket and state directory.
+///
+/// # Errors
+/// It returns only if it cannot start, or cannot accept the daemon's connections.
+pub fn run(control_socket: &Path, state_dir: &Path) -> Result<Infallible, ServiceError> {
     let socket = control_socket.with_file_name(SOCKET);
     // systemd runs one instance. The socket of the previous one stays open while a thread of it waits for a hanging LUN.
     if std::env::var_os("INVOCATION_ID").is_none() && UnixStream::connect(&socket).is_ok() {
-        return Err(Failure::of("belay-witness.service is running already"));
+        return Err(ServiceError::AlreadyRunning);
     }
-    let listener = listen(&socket).map_err(|error| Failure::of_file("listen on", &socket, &error))?;
-    let boot = belay_system::boot_id().map_err(|error| Failure::cannot("read the boot id", &error))?;
+    let listener =
+        listen(&socket).map_err(|error| ServiceError::Io(format!("listen on {}", socket.display()), error))?;
+    let boot = belay_system::boot_id().map_err(|error| ServiceError::Io("read the boot id".to_owned(), error))?;
     let marker = control_socket.with_file_name(WRITES);
-    let wanted =
-        Mutex::new(Wanted { setup: saved_setup().map(Arc::new), writes: marker.exists(), ..Wanted::default() });
+    let wanted = Mutex::new(Wanted {
+        setup: saved_setup(state_dir).map(Arc::new),
+        writes: marker.exists(),
+        ..Wanted::default()
+    });
     let (news, outbox) = mpsc::sync_channel(NEWS_QUEUE);
     let service = Service { boot, marker, wanted, changed: Condvar::new(), news, daemon: Mutex::new(None) };
-    serve(&listener, &Arc::new(service), outbox).map_err(|error| Failure::cannot("serve belayd", &error))
+    serve(&listener, &Arc::new(service), outbox, state_dir.join(SAVED))
+        .map_err(|error| ServiceError::Io("serve belayd".to_owned(), error))
 }
 
 fn listen(socket: &Path) -> io::Result<UnixListener> {
@@ -56,7 +79,12 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>) -> io::Result<u8> {
+fn serve(
+    listener: &UnixListener,
+    service: &Arc<Service>,
+    outbox: Receiver<News>,
+    saved: PathBuf,
+) -> io::Result<Infallible> {
     // A request to create a witness is repeated, so one that arrives while the storage hangs can be dropped.
     let (upkeep, requests) = mpsc::sync_channel(4);
     let (save, setups) = mpsc::channel();
@@ -65,7 +93,7 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
     spawn("supervisor", service, workers::supervise)?;
     spawn("news", service, move |service| send_news(service, &outbox))?;
     spawn("upkeep", service, move |service| choice::serve(service, &requests))?;
-    spawn("saver", service, move |_| save_setups(&setups))?;
+    spawn("saver", service, move |_| save_setups(&setups, &saved))?;
     loop {
         let stream = Arc::new(listener.accept()?.0);
         *lock(&service.daemon) = Some(Arc::clone(&stream));
@@ -92,7 +120,7 @@ fn serve(listener: &UnixListener, service: &Arc<Service>, outbox: Receiver<News>
                         service.tell(News::Vote { id, result: Err(Fault::Hangs) });
                     }
                 }
-                Order::MakeKey => service.tell(News::Key(Key(random::bytes()?))),
+                Order::MakeKey => service.tell(News::Key(Key(random_bytes()?))),
                 Order::Create { .. } | Order::Delete(_) => drop(upkeep.try_send(order)),
             }
         }
@@ -121,8 +149,7 @@ fn send_news(service: &Service, outbox: &Receiver<News>) {
 }
 
 /// The local disk can hang too, so this has its own thread. A save that fails, as on a full disk, is retried.
-fn save_setups(setups: &Receiver<Option<Setup>>) {
-    let file = state_dir().join(SAVED);
+fn save_setups(setups: &Receiver<Option<Setup>>, file: &Path) {
     let mut unsaved = None;
     loop {
         let is_retry = match setups.recv_timeout(SAVE_AGAIN_AFTER) {
@@ -135,7 +162,7 @@ fn save_setups(setups: &Receiver<Option<Setup>>) {
         };
         let Some(setup) = unsaved.take().filter(|setup| setup.is_some() || file.exists()) else { continue };
         let json = serde_json::to_vec(&setup).map_err(io::Error::from);
-        if let Err(error) = json.and_then(|json| replace(&file, json, Access::PRIVATE)) {
+        if let Err(error) = json.and_then(|json| replace(file, json, Access::PRIVATE)) {
             if !is_retry {
                 log(&format!(
                     "cannot write {}, so the heartbeat needs belayd after a restart: {error}",
