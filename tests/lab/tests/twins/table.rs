@@ -91,7 +91,7 @@ pub(super) const STORAGE: &[Line] = &[
     (Running, "attach_encrypted qcow2 && virsh snapshot-create-as $VM s1 --disk-only"),
     (Running, "attach_encrypted raw && virsh snapshot-create-as $VM s1 --disk-only"),
     (Stopped, "cp /srv/vm/$VM.qcow2 $FILE.moved && virt-xml $VM --edit target=vda --disk path=$FILE.moved && rm /srv/vm/$VM.qcow2"),
-    (Stopped, "virt-clone --original $VM --name $VM-clone --auto-clone && virsh undefine $VM-clone"),
+    (Stopped, "clone && virsh undefine $VM-clone"),
 ];
 
 /// Shell functions for the lines. `create CHIPSET [SED]` defines `$VM` as a copy of the template.
@@ -100,6 +100,13 @@ NUMBER=0000${VM//[^0-9]/}; MAC=52:54:00:${NUMBER: -4:2}:${NUMBER: -2}
 image() { qemu-img create -q -f qcow2 "$1" 1M; }
 ansible_virt() { LC_ALL=C.UTF-8 ansible localhost -m community.libvirt.virt -a "$1" </dev/null 2>&1 | cat; }
 ansible_define() { ansible_virt "{\"command\": \"define\", \"xml\": \"{{ lookup('file', '$1') }}\"}"; }
+# virt-clone refreshes the pool, which fails if a case that runs in parallel deletes a file meanwhile.
+clone() {
+    local output
+    until output=$(virt-clone --original $VM --name $VM-clone --auto-clone 2>&1); do
+        [[ $output =~ /srv/vm/vm[^\']*\':\ No\ such\ file && ${BASH_REMATCH[0]} != */$VM* ]] || { echo "$output" >&2; return 1; }
+    done
+}
 create() {
     cp /srv/vm/template.qcow2 /srv/vm/$VM.qcow2 && image /srv/vm/$VM-x.qcow2 && image /srv/vm/$VM-y.qcow2 &&
         virsh define <(sed "/<uuid>/d; s/template/$VM/g; s/52:54:00:aa:00/$MAC/; ${2:-}" /srv/vm/$1.xml)
