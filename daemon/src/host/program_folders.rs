@@ -1,10 +1,10 @@
-//! Finds hooks and health checks that are skipped because of their name or mode. Otherwise nobody would notice until
-//! they are needed.
+//! Finds hooks and health checks that are skipped because of their name or mode, or that cannot run. Otherwise nobody
+//! would notice until they are needed.
 
 use super::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;
-use belay_system::program::{Naming, Skip, list_hooks};
+use belay_system::program::{Hook, Naming, Skip, list_hooks};
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
@@ -34,7 +34,8 @@ pub(super) fn below(etc: &Path) -> Vec<Finding> {
             Skip::NotExecutable => naming == Naming::PatchSteps || is_script(path),
             Skip::Mark(_) | Skip::NoStep => true,
         });
-        let texts = listing.warnings().take(FINDINGS_PER_FOLDER_MAX);
+        let unfit = listing.programs.values().filter_map(|path| Hook::new(path, naming).check().err());
+        let texts = listing.warnings().chain(unfit.map(|error| error.to_string())).take(FINDINGS_PER_FOLDER_MAX);
         found.extend(texts.map(|text| Finding::new(FindingKind::SkippedProgram, clean(&text))));
     }
     found

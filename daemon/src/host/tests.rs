@@ -85,3 +85,20 @@ fn a_program_that_is_not_executable_is_found_in_each_folder() {
         assert!(program_folders::below(etc.path()).iter().any(|it| it.text.contains(&expected)), "{folder}");
     }
 }
+
+#[test]
+fn a_hook_that_cannot_run_is_found_before_it_is_needed() {
+    use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+    let etc = tempfile::tempdir().unwrap();
+    let folder = etc.path().join("cluster/fenced.d");
+    // Whatever the umask is, no other user may change the directories.
+    std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&folder).unwrap();
+    for (name, mode, text) in [("a", 0o757, "#!/bin/sh\n"), ("b", 0o755, "#!/bin/sh\r\n"), ("c", 0o755, "#!/bin/sh\n")]
+    {
+        std::fs::write(folder.join(name), text).unwrap();
+        std::fs::set_permissions(folder.join(name), std::fs::Permissions::from_mode(mode)).unwrap();
+    }
+    let found = Vec::from_iter(program_folders::below(etc.path()).into_iter().map(|it| it.text));
+    assert!(found.len() == 2 && found[0].contains("a is not run: every user can change"), "{found:?}");
+    assert!(found[1].contains("b is not run: it has Windows line ends"), "{found:?}");
+}
