@@ -10,7 +10,7 @@ mod libvirt_unit;
 mod memory;
 mod network;
 mod programs;
-mod served_storage;
+pub(crate) mod served_storage;
 mod units;
 
 use crate::settings::Settings;

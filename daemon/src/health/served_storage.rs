@@ -1,8 +1,8 @@
 //! Asks the `fenceable` hooks in `patch.d` whether storage that this host serves, such as Ceph or DRBD, can do without
 //! it.
 //!
-//! The hooks run only while the cluster is considering fencing this host although it is a member. An objection goes
-//! into the health report.
+//! The hooks run while the cluster is considering fencing this host although it is a member. An objection goes into
+//! the health report. The host checks run them too, so that a hook that cannot answer is noticed before an emergency.
 //!
 //! The `ready` hooks cannot answer this question. They wait for entirely healthy storage, which it never is when this
 //! host has lost its storage network, and that is the very case in which fencing helps.
@@ -11,7 +11,7 @@
 //! host's VMs down for no longer than its timeout.
 
 use super::{SharedReport, programs, spawn};
-use belay_system::program::{Hook, Naming, list_hooks};
+use belay_system::program::{Finished, Hook, HookError, Naming, list_hooks};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
@@ -81,10 +81,9 @@ fn notify_if_slow<T>(notify: impl FnOnce() + Send, work: impl FnOnce() -> T) -> 
 
 /// Runs all hooks in parallel, and returns the objection that is in effect afterwards.
 fn ask(folders: &[PathBuf], earlier: Option<Objection>) -> Option<Objection> {
-    let mut programs = list_hooks(folders, Naming::PatchSteps).programs;
-    programs.retain(|name, _| name.split('-').next() == Some("fenceable"));
-    let answers = belay_system::in_parallel(&Vec::from_iter(programs.into_values()), |path| {
-        [run(path).inspect_err(|error| tracing::warn!("{} gave no answer: {error}", path.display()))]
+    let answers = belay_system::in_parallel(&hooks(folders), |path| {
+        let answer = run(path, LIMIT).map_err(|error| error.to_string()).and_then(|ended| answer(path, &ended));
+        [answer.inspect_err(|error| tracing::warn!("{error}"))]
     });
     let is_unclear = answers.iter().any(Result::is_err);
     if let Some(reason) = answers.into_iter().flatten().flatten().next() {
@@ -94,18 +93,39 @@ fn ask(folders: &[PathBuf], earlier: Option<Objection>) -> Option<Objection> {
     Some(Objection { unconfirmed: earlier.unconfirmed + 1, ..earlier })
 }
 
-/// Runs one hook, and returns its objection if it has one.
+/// A sentence about each hook that ends within `limit` without an answer, and so would let this host be fenced.
+///
+/// A hook that is slower may only be waiting for storage that is starting. One that cannot be started is reported with
+/// the other hooks of its directory.
+pub(crate) fn without_answer(folders: &[PathBuf], limit: Duration) -> Vec<String> {
+    belay_system::in_parallel(&hooks(folders), |path| answer(path, &run(path, limit).ok()?).err())
+}
+
+fn hooks(folders: &[PathBuf]) -> Vec<PathBuf> {
+    let programs = list_hooks(folders, Naming::PatchSteps).programs.into_iter();
+    programs.filter(|(name, _)| name.split('-').next() == Some("fenceable")).map(|(_, path)| path).collect()
+}
+
+fn run(path: &Path, limit: Duration) -> Result<Finished, HookError> {
+    Hook::new(path, Naming::PatchSteps).run(limit, |hook| hook.output_max(programs::OUTPUT_MAX))
+}
+
+/// The objection of a hook, if it has one.
 ///
 /// An objection is exit status 1 with a reason on standard output. A script that crashes may exit with 1 too, but
 /// prints only to standard error.
-fn run(path: &Path) -> Result<Option<String>, String> {
-    let ended = Hook::new(path, Naming::PatchSteps).run(LIMIT, |hook| hook.output_max(programs::OUTPUT_MAX));
-    let ended = ended.map_err(|error| error.to_string())?;
+fn answer(path: &Path, ended: &Finished) -> Result<Option<String>, String> {
     let last_line = |output: &str| output.trim().lines().last().map(programs::printable);
     match (ended.status.code(), last_line(&ended.stdout)) {
         (Some(0), _) => Ok(None),
         (Some(1), Some(reason)) => Ok(Some(reason)),
-        _ => Err(last_line(&ended.stderr).unwrap_or_else(|| ended.status.to_string())),
+        _ => {
+            let cause = last_line(&ended.stderr).unwrap_or_else(|| ended.status.to_string());
+            Err(format!(
+                "{} gives no answer, so Belay may fence this host although its storage needs it: {cause}",
+                path.display()
+            ))
+        }
     }
 }
 
@@ -127,6 +147,14 @@ mod tests {
             let found = ask_one(name, mode, script, None).map(|objection| objection.reason);
             assert_eq!(found.as_deref(), expected, "{name} {mode}: {script}");
         }
+    }
+
+    #[test]
+    fn a_hook_without_an_answer_is_found_in_advance() {
+        let found = |script, limit| without_answer(&[with_program("fenceable-a", "755", script).path().into()], limit);
+        assert!(found("echo no key >&2; exit 2", LIMIT).concat().ends_with("although its storage needs it: no key"));
+        assert!(found("echo last copy; exit 1", LIMIT).is_empty() && found("exit 0", LIMIT).is_empty());
+        assert!(found("sleep 999", Duration::from_millis(10)).is_empty());
     }
 
     #[test]

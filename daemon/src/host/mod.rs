@@ -30,7 +30,7 @@ use belay_system::lock;
 use belay_system::program::{Cause, Program};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -49,6 +49,7 @@ const CHECKS: &[Check] = &[
     ("its lock manager", gfs2::findings),
     ("the programs of fenced.d", after_fencing::findings),
     ("its program folders", program_folders::findings),
+    ("its 'fenceable' hooks", program_folders::fenceable),
     ("its automatic updates", updates::findings),
     ("its power button", power_button::findings),
     ("its shutdown delay", shutdown_delay::findings),

@@ -1,7 +1,8 @@
 //! Finds hooks and health checks that are skipped because of their name or mode, or that cannot run. Otherwise nobody
 //! would notice until they are needed.
 
-use super::Host;
+use super::{Host, PROGRAM_LIMIT};
+use crate::health::served_storage;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;
 use belay_system::program::{Hook, Naming, Skip, list_hooks};
@@ -21,6 +22,13 @@ const FINDINGS_PER_FOLDER_MAX: usize = 20;
 
 pub(super) fn findings(_: &Host) -> Vec<Finding> {
     below(Path::new("/etc"))
+}
+
+/// The `fenceable` hooks that cannot tell whether the storage needs this host, such as that for Ceph without its key.
+pub(super) fn fenceable(host: &Host) -> Vec<Finding> {
+    let folders = [host.agent.with_file_name("patch.d"), "/etc/cluster/patch.d".into()];
+    let texts = served_storage::without_answer(&folders, PROGRAM_LIMIT).into_iter().take(FINDINGS_PER_FOLDER_MAX);
+    texts.map(|text| Finding::new(FindingKind::SkippedProgram, text)).collect()
 }
 
 pub(super) fn below(etc: &Path) -> Vec<Finding> {
