@@ -118,6 +118,7 @@ impl Shell {
     }
 
     pub(super) fn announced(&mut self, announcement: Announcement) {
+        self.has_missed_shutdown = matches!(announcement, Announcement::AlreadyShuttingDown);
         match announcement {
             // If the daemon is already leaving, the last arm matches, which drops and so releases the inhibitor.
             Announcement::ShutdownBegins(inhibitor) if self.leaving.is_none() => {
@@ -129,7 +130,7 @@ impl Shell {
                 );
                 self.ended = true;
             }
-            Announcement::ShutdownBegins(_) | Announcement::ShutdownCancelled => {}
+            Announcement::ShutdownBegins(_) | Announcement::AlreadyShuttingDown | Announcement::ShutdownCancelled => {}
         }
     }
 
@@ -198,6 +199,11 @@ impl Shell {
     /// Advances to the next stage if the current one is complete, and releases the inhibitor once the daemon has
     /// stopped waiting for VMs.
     pub(super) async fn advance_leaving(&mut self) {
+        // A daemon that has only just started joins the cluster first. Otherwise it would find no quorum, and would stop
+        // the VMs instead of migrating them. If no quorum comes, systemd's SIGTERM ends the wait.
+        if self.has_missed_shutdown && self.leaving.is_none() && self.node.summary().quorate {
+            self.leave("this host is already shutting down", Departure::ShutDown);
+        }
         let Some(leaving) = &mut self.leaving else { return };
         match leaving.stage {
             Stage::Waits => return,

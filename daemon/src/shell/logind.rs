@@ -10,10 +10,11 @@ use belay_system::bus::{call, receive, subscribe};
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::Duration;
 use systemd::bus::types::UnixFd;
-use systemd::bus::{Bus, Message};
+use systemd::bus::{Bus, ContainerType, Message};
 use tokio::sync::mpsc;
 
 const LOGIND: &str = "org.freedesktop.login1";
+const OBJECT: &str = "/org/freedesktop/login1";
 const MANAGER: &str = "org.freedesktop.login1.Manager";
 const ANNOUNCEMENT: &str = "PrepareForShutdown";
 /// The delay before retrying after an error.
@@ -23,6 +24,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 pub(super) enum Announcement {
     /// The host is about to shut down, and waits until this inhibitor is closed.
     ShutdownBegins(OwnedFd),
+    /// The shutdown began before this daemon started, and waits for other programs, such as libvirt.
+    AlreadyShuttingDown,
     /// The host does not shut down after all.
     ShutdownCancelled,
 }
@@ -52,7 +55,15 @@ fn follow(announcements: &mpsc::UnboundedSender<Announcement>) -> systemd::Resul
     // Subscribe before taking the inhibitor. Otherwise a shutdown that began in between would wait for a daemon that
     // had missed the announcement.
     let mut bus = subscribe(&format!("sender='{LOGIND}',interface='{MANAGER}',member='{ANNOUNCEMENT}'"))?;
-    let mut inhibitor = Some(inhibit(&mut bus)?);
+    let mut inhibitor = match inhibit(&mut bus) {
+        Ok(inhibitor) => Some(inhibitor),
+        // logind gives out no inhibitor while it is delaying a shutdown, and does not repeat its announcement.
+        Err(_) if is_preparing_for_shutdown(&mut bus)? => {
+            let _ = announcements.send(Announcement::AlreadyShuttingDown);
+            None
+        }
+        Err(error) => return Err(error),
+    };
     loop {
         let Some(begins) = parse_announcement(&receive(&mut bus)?) else { continue };
         let announcement = if begins {
@@ -76,8 +87,18 @@ fn parse_announcement(message: &Message) -> Option<bool> {
     message.clone().iter().ok()?.next().ok()?
 }
 
+fn is_preparing_for_shutdown(bus: &mut Bus) -> systemd::Result<bool> {
+    let mut request = bus.new_method_call(LOGIND, OBJECT, "org.freedesktop.DBus.Properties", "Get")?;
+    request.append(MANAGER)?;
+    request.append("PreparingForShutdown")?;
+    let mut reply = call(&mut request)?;
+    let mut values = reply.iter()?;
+    values.enter_container(ContainerType::Variant, "b")?;
+    Ok(values.next()? == Some(true))
+}
+
 fn inhibit(bus: &mut Bus) -> systemd::Result<OwnedFd> {
-    let mut request = bus.new_method_call(LOGIND, "/org/freedesktop/login1", MANAGER, "Inhibit")?;
+    let mut request = bus.new_method_call(LOGIND, OBJECT, MANAGER, "Inhibit")?;
     for argument in ["shutdown", "belayd", "VMs leave this host first", "delay"] {
         request.append(argument)?;
     }

@@ -119,6 +119,8 @@ struct Shell {
     unwritten: Vec<PersistRecord>,
     writes: Writes,
     leaving: Option<Leaving>,
+    /// The host began to shut down before this daemon started.
+    has_missed_shutdown: bool,
     /// Receives a termination signal's name, with systemd's answer to whether the whole host is shutting down.
     end: mpsc::UnboundedSender<(&'static str, bool)>,
     ended: bool,
@@ -252,6 +254,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         unwritten: Vec::new(),
         writes: Writes::default(),
         leaving: None,
+        has_missed_shutdown: false,
         end,
         ended: false,
     };

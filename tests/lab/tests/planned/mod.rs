@@ -44,6 +44,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("all libvirt agents are killed", restarts::agents)
         .step(TAKE_OVER, corosync::take_over)
         .scene("a host reboots; its VMs leave first and return", shutdowns::reboot)
+        .scene("belayd crashes as its host reboots; the VMs still leave first", shutdowns::reboot_with_crash_of_daemon)
         .scene("a host is switched off without logind; its VMs leave first", shutdowns::power_off_without_logind)
         .scene("a host reboots with a guest that is too busy to migrate", shutdowns::reboot_with_busy_guest)
         // No host is left for the VMs, so all are shut down. A guest that ignores this is killed in the end.

@@ -29,10 +29,29 @@ pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
     cluster.configure(host, r#"s/<placement shutdown_timeout="16"\/>//"#)
 }
 
+/// The daemon crashes before it has heard of the reboot, which another inhibitor delays until the VMs have left.
+pub(crate) fn reboot_with_crash_of_daemon(cluster: &Cluster) -> Result<()> {
+    with_vms_that_leave_and_return(cluster, "batch1", |host| {
+        let boot = host.must(BOOT_ID)?;
+        host.must("systemd-run --unit=holder systemd-inhibit --what=shutdown --mode=delay --who=holder sleep infinity")?;
+        until("the inhibitor", PATIENCE, || host.must("systemd-inhibit --list | grep holder").ok())?;
+        host.must("pid=$(systemctl show -P MainPID belayd) && kill -STOP $pid && systemctl reboot && kill -KILL $pid")?;
+        until("the VMs have left", PATIENCE, || places_now(cluster).filter(|places| !places.contains(&host.name)))?;
+        has_logged(host, "this host is already shutting down: leaving the cluster")?;
+        host.must("systemctl stop --no-block holder")?;
+        boots_again(host, &boot)
+    })
+}
+
+fn boots_again(host: &Host, boot: &str) -> Result<()> {
+    until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| !now.is_empty() && now != boot))
+        .map(drop)
+}
+
 fn reboots(host: &Host) -> Result<()> {
     let boot = host.must(BOOT_ID)?;
     host.must("systemctl reboot")?;
-    until("the host boots again", PATIENCE, || boot_id(host).ok().filter(|now| !now.is_empty() && *now != boot))?;
+    boots_again(host, &boot)?;
     has_logged(host, "this host is shutting down: leaving the cluster")
 }
 
