@@ -6,13 +6,14 @@ use crate::shared::config::versions::protocol_in_force;
 use crate::shared::config::witness::edits;
 use crate::shared::console::{Console, Failure, declines, plain};
 use crate::shared::daemon::connect;
+use crate::shared::witness::needs_heartbeat;
 use belay_config::Cluster;
 use belay_config::model::{WatchdogUse, WitnessUse};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::Status;
 use belay_proto::text::word;
 use belay_proto::witness::{Witness, WitnessId};
-use belay_proto::{Code, FeatureGate, NodeMode};
+use belay_proto::{Code, FeatureGate};
 use belay_system::describe;
 use belay_system::mounts::Mounts;
 use belay_witness::BYTES;
@@ -249,7 +250,7 @@ fn wait_until_used(socket: &Path, id: WitnessId, console: &mut Console) -> Resul
     let began = Instant::now();
     loop {
         let (_, status) = connect(socket)?;
-        let hosts = Vec::from_iter(status.members.iter().filter(|it| it.online && it.mode != NodeMode::Maintenance));
+        let hosts = Vec::from_iter(status.members.iter().filter(|it| it.online && needs_heartbeat(it)));
         let is_used = status.witnesses.iter().any(|witness| {
             witness.id == id
                 && (witness.shared || hosts.len() < 2)

@@ -28,14 +28,18 @@ pub(super) fn appears(cluster: &Cluster) -> Result<()> {
 }
 
 pub(super) fn unmounted(cluster: &Cluster) -> Result<()> {
+    ["maintenance", "standby"].into_iter().try_for_each(|mode| unmounted_in(mode, cluster))
+}
+
+fn unmounted_in(mode: &str, cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h2")?;
     let moved = cluster.watch.on("h2");
     moved.iter().for_each(|copy| cluster.watch.migrating(&copy.vm));
-    host.must("belay maintenance h2")?;
+    host.must(&format!("belay {mode} h2"))?;
     until("the storage can be unmounted", PATIENCE, || host.must(&format!("umount {SHARED}")).ok())?;
     moved.iter().for_each(|copy| cluster.watch.migrated(&copy.vm));
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
-    host.must(&format!("belay witness status && mount {SHARED} && belay maintenance h2 --off"))?;
+    host.must(&format!("belay witness status && mount {SHARED} && belay {mode} h2 --off"))?;
     settled(cluster)?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrated(vm));
     Ok(())
