@@ -523,13 +523,7 @@ impl Cluster {
     /// Returns `None` if the name is ambiguous, because a guess could move a service to the wrong host.
     #[must_use]
     pub fn node_named(&self, name: &str) -> Option<&Node> {
-        if let Some(node) = self.nodes.values().find(|node| node.name.eq_ignore_ascii_case(name)) {
-            return Some(node);
-        }
-        let mut short =
-            self.nodes.values().filter(|node| has_short_name(&node.name, name) || has_short_name(name, &node.name));
-        let first = short.next();
-        if short.next().is_none() { first } else { None }
+        host_named(self.nodes.values(), |node| &node.name, name)
     }
 
     /// The host's name, or `node ID` if it is not in the configuration.
@@ -574,6 +568,19 @@ pub fn libvirt_uri(migration_uri: Option<&str>, host: &str) -> String {
         uri.replace(place, &format!("{}{}", place.trim_end_matches(['[', '%', 's', ']']), bracketed(host)))
     });
     in_authority.replace("%s", host)
+}
+
+/// The host that a user means by this name: the rule of [`Cluster::node_named`], for any list of hosts.
+pub fn host_named<'a, T>(
+    hosts: impl Iterator<Item = &'a T> + Clone,
+    name_of: fn(&T) -> &str,
+    name: &str,
+) -> Option<&'a T> {
+    hosts.clone().find(|host| name_of(host).eq_ignore_ascii_case(name)).or_else(|| {
+        let mut short = hosts.filter(|host| has_short_name(name_of(host), name) || has_short_name(name, name_of(host)));
+        let first = short.next();
+        if short.next().is_none() { first } else { None }
+    })
 }
 
 /// Whether `short` is the host name `full` without its domain. False for addresses.

@@ -345,6 +345,8 @@ rules! {
         NfsLocksAreReleased,
         /// The agent of a member that was cut off could close a host's storage port after that host had unfenced itself.
         LostAgentsAreOutwaited,
+        /// A percentage with its sign was an error in `cluster.conf`.
+        PercentSignsAreRead,
     }
 }
 

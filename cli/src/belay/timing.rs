@@ -70,6 +70,7 @@ pub(super) fn run(socket: &Path, Timing { command }: Timing, console: &mut Conso
             Ok(0)
         }
         Some(TimingCommand::Set { token, approval }) => {
+            let token = token.to_ascii_lowercase();
             if token == "fast" && ActiveConfig::ask(socket)?.cluster.fence_daemon.silent_grace > Some(Span::ZERO) {
                 console.print_error(
                     "warning: this profile turns silent_grace off, so a short outage can get a host fenced",

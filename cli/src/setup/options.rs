@@ -24,7 +24,7 @@ pub(crate) struct HostArgs {
     #[arg(long, value_name = "FILE", requires = "bmc")]
     pub(super) bmc_password_file: Option<PathBuf>,
     /// Use only this protocol for the BMC [default: IPMI if it works, otherwise Redfish]
-    #[arg(long, value_name = "PROTOCOL", requires = "bmc")]
+    #[arg(long, value_name = "PROTOCOL", requires = "bmc", ignore_case = true)]
     pub(super) bmc_protocol: Option<BmcProtocol>,
     /// Accept the BMC's Redfish certificate if it has this SHA-256 fingerprint. It is compared only now, because the
     /// fence agent cannot pin a certificate

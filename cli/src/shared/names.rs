@@ -1,5 +1,6 @@
 //! Finds members and services by the names that users type.
 
+use belay_config::model::host_named;
 use belay_config::nearest;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
 use belay_proto::value::visible;
@@ -63,16 +64,15 @@ pub(crate) fn resembles_member(status: &Status, written: &str) -> bool {
     nearest(written, services.chain(hosts).chain(shorts)).is_some_and(|near| find_member(status, near).is_ok())
 }
 
-/// Finds a member by its name, its short name or its number.
+/// Finds a member by its number, or by its name with or without a DNS domain.
 ///
 /// # Errors
 /// If there is none. The message lists the members.
 pub(crate) fn find_member<'a>(status: &'a Status, name: &str) -> Result<&'a MemberStatus, String> {
-    let short = |name: &str| name.split('.').next().unwrap_or(name).to_ascii_lowercase();
     let all = || status.members.iter();
     member(status, name)
         .or_else(|| all().find(|member| name.parse() == Ok(member.id.0)))
-        .or_else(|| all().find(|member| !name.contains('.') && short(&member.name) == short(name)))
+        .or_else(|| host_named(all(), |member| &member.name, name))
         .ok_or_else(|| {
             let names: Vec<&str> = all().map(|member| member.name.as_str()).collect();
             let shorts = names.iter().filter_map(|name| name.split('.').next());

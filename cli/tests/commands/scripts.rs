@@ -42,6 +42,15 @@ fn hosts() -> Hosts {
 }
 
 #[test]
+fn values_are_accepted_as_people_type_them_and_an_endless_file_is_refused() {
+    let hosts = hosts();
+    assert_eq!(change(&hosts, "timing set Patient --dry-run")["changed"], true);
+    let host = belay_config::read("cluster.conf", CONF).cluster.unwrap().node_name(belay_proto::NodeId(1));
+    change(&hosts, &format!("maintenance {host}.example.com --off"));
+    fails(&hosts, "simulate --config /dev/zero", 1, "cannot read /dev/zero");
+}
+
+#[test]
 fn changes_at_the_same_time_all_take_effect() {
     let hosts = hosts();
     let lines = (0..4).map(|number| format!("vm add new{number} path=/vms autostart=0 --yes"));

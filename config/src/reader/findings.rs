@@ -25,6 +25,8 @@ pub(super) struct Findings<'s> {
     counts: BTreeMap<String, usize>,
     /// The oldest protocol whose hosts read the file in the same way.
     pub(super) protocol: Protocol,
+    /// The protocol of the cluster that reads the file.
+    pub(super) in_force: Protocol,
     /// Within [`Self::of_service`]: the service, and its first error.
     service: Option<(ServiceName, Option<String>)>,
     /// Set while an attribute is read that released versions ignore, so that its errors become
@@ -64,6 +66,7 @@ impl<'s> Findings<'s> {
             dropped: 0,
             counts,
             protocol: Protocol::FIRST,
+            in_force: Protocol::NEWEST,
             service: None,
             is_lenient: false,
             reported: BTreeSet::new(),

@@ -104,6 +104,7 @@ pub fn read_for(protocol: Protocol, file_name: &str, text: &str) -> Reading {
     }
     let source = Source::new(file_name, text);
     let mut findings = Findings::new(&source);
+    findings.in_force = protocol;
     let cluster = match xml::parse(text, &mut findings) {
         Some(document) => cluster(document.root_element(), protocol, &mut findings),
         None => Cluster::default(),

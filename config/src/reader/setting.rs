@@ -6,6 +6,7 @@ use crate::model::{
     Balance, BmcOnly, DefinitionWriters, DependMode, GuestHang, GuestShutdown, LibvirtEdits, Migration, OnBadHealth,
     OnShutdown, Recovery, UnprovenFencing, WatchdogUse, WitnessUse,
 };
+use belay_proto::FeatureGate;
 use belay_proto::value::{self, ValueError};
 use belay_proto::{Protocol, Span};
 use serde::de::value::{Error, StrDeserializer};
@@ -88,11 +89,17 @@ fn number(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Opt
         Kind::Memory(likely) => return memory(value, likely, findings),
         _ => return None,
     };
-    let number = value.value.trim().parse().ok().filter(|number| (low..=high).contains(number));
-    if number.is_none() {
+    let may_have_sign = row.name.ends_with("_percent") && findings.in_force.has(FeatureGate::PercentSignsAreRead);
+    let percentage = if may_have_sign { value.value.trim().strip_suffix('%') } else { None };
+    let digits = percentage.unwrap_or(value.value).trim();
+    let number = digits.parse().ok().filter(|number| (low..=high).contains(number));
+    if let (Some(number), Some(_)) = (number, percentage) {
+        note_unusual_spelling(&value, number, findings);
+        findings.require_protocol(Protocol::V0_5);
+    } else if number.is_none() {
         let message = format!("{value} is not a whole number from {low} to {high}");
         let finding = findings.error(value.at, message);
-        if value.value.trim().parse::<i128>().is_err() {
+        if digits.parse::<i128>().is_err() {
             finding.help("write only digits: no unit, no fraction, and no mark between thousands");
         }
     }

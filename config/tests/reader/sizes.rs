@@ -76,3 +76,11 @@ fn daemon_grace_is_a_duration_and_not_too_short() {
     assert_eq!(model(&grace("0")).fence_daemon.daemon_grace, Span::ZERO, "it is what was asked for");
     assert_eq!(said(&grace("soon")), ["error: daemon_grace='soon' is not a length of time"]);
 }
+
+#[test]
+fn a_percentage_may_have_its_sign_once_all_hosts_accept_that() {
+    let text = "<cluster name='c' config_version='1'><clusternodes><clusternode name='n' nodeid='1'/></clusternodes>\
+                <rm reserve_percent='10 %'/></cluster>";
+    assert_eq!(model(text).reserve_percent, Some(10));
+    assert!(belay_config::read_for(belay_proto::Protocol::V0_4, "cluster.conf", text).has_errors());
+}

@@ -9,12 +9,12 @@ mod redfish;
 
 use super::fence_agent::OwnDevice;
 use super::options::{self, BmcProtocol, HostArgs};
+use crate::shared::config::secret_files;
 use crate::shared::console::{Console, Failure};
 use belay_config::edit::Attributes;
-use belay_system::describe;
 use login::Login;
 use redfish::Redfish;
-use std::fs;
+use std::fs::File;
 
 pub(super) fn device_name(host: &str) -> String {
     format!("bmc-{host}")
@@ -48,14 +48,12 @@ pub(super) fn ask(name: &str, arguments: &HostArgs, console: &mut Console) -> Re
             None => options::ask("  user", last_user, arguments.yes, console)?,
         };
         let password = match &arguments.bmc_password_file {
-            Some(file) => fs::read(file)
-                .map_err(|error| describe(&error))
-                .and_then(|bytes| belay_config::password(&bytes).map_err(|error| error.to_string()))
+            Some(file) => secret_files::password(File::open(file))
                 .map_err(|cause| Failure::of(format!("cannot read {}: {cause}", file.display())))?,
             None if arguments.yes => return Err(Failure::new(2, "belay: --bmc needs --bmc-password-file with --yes")),
             None => console.ask_for("  password: ", true)?,
         };
-        match detect(name, &Login::new(&endpoint, &user, &password), arguments, console) {
+        match Login::new(&endpoint, &user, &password).and_then(|login| detect(name, &login, arguments, console)) {
             Ok(device) => {
                 console.print(&format!("The BMC of {name} answers.\n"))?;
                 if device.agent == redfish::AGENT {
@@ -82,7 +80,11 @@ fn detect(host: &str, login: &Login<'_>, options: &HostArgs, console: &mut Conso
         let device = device(host, redfish::AGENT, service.arguments(host, options, console)?);
         device.test(host).map(|()| device)
     };
-    match options.bmc_protocol.or(options.bmc_system.as_ref().map(|_| BmcProtocol::Redfish)) {
+    let is_redfish = options.bmc_system.is_some() || login.has_web_port;
+    match options.bmc_protocol.or(is_redfish.then_some(BmcProtocol::Redfish)) {
+        Some(BmcProtocol::Ipmi) if login.has_web_port => {
+            detect(host, &Login { port: None, has_web_port: false, ..*login }, options, console)
+        }
         Some(BmcProtocol::Ipmi) => by_ipmi(ipmi::BOTH_LEVELS),
         Some(BmcProtocol::Redfish) => by_redfish(Redfish::find(login)?),
         None if ipmi::answers(login) => by_ipmi(ipmi::BOTH_LEVELS).or_else(|of_ipmi| match Redfish::find(login) {

@@ -47,7 +47,7 @@ impl<'a> Redfish<'a> {
     /// Reads the service root. That needs no credentials, so none are sent before the certificate is accepted.
     pub(super) fn find(login: &'a Login<'a>) -> Result<Self, String> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:".contains(c);
-        if !login.address.chars().all(is_plain) || login.port.is_some_and(|port| port.parse::<u16>().is_err()) {
+        if !login.address.chars().all(is_plain) {
             return Err("give only its address, and a port if that is not 443".to_owned());
         }
         let mut service = Self { login, is_trusted: true, accepted_key: None, systems: String::new() };

@@ -29,7 +29,7 @@ fn resolve(socket: &Path, file: &Path, text: &str, open: fn(&Path) -> io::Result
     template::with_secrets(
         text,
         |device, agent, parameter| agents.owns(device, agent, parameter),
-        |named| password(open(&file.with_file_name("").join(named))),
+        |named| secret(open(&file.with_file_name("").join(named))),
     )
     .map_err(|cause| format!("{}: {cause}", file.display()))
 }
@@ -76,7 +76,7 @@ pub(crate) fn in_settings(
 
 /// The secret in the file that a command-line setting names.
 pub(crate) fn of_setting(name: &str, file: &str) -> Result<String, Failure> {
-    password(File::open(file)).map_err(|cause| Failure::of(format!("{name}: {cause}. Nothing was changed")))
+    secret(File::open(file)).map_err(|cause| Failure::of(format!("{name}: {cause}. Nothing was changed")))
 }
 
 /// Tells the parameters of fence agents from Belay's `_from_file` names. It queries the daemon and each agent lazily,
@@ -111,18 +111,24 @@ impl<'a> Agents<'a> {
     }
 }
 
-/// Reads a password from a file. The error does not name the file, because the administrator may have written the
-/// password itself in place of the file's name.
-fn password(file: io::Result<File>) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    let read = file.and_then(|file| file.take(PASSWORD_BYTES_MAX.into()).read_to_end(&mut bytes));
-    let cause = match (read, belay_config::password(&bytes)) {
-        (Err(error), _) => describe(&error),
-        (Ok(length), _) if length == usize::from(PASSWORD_BYTES_MAX) => "it is too long for a password".to_owned(),
-        (_, Err(error)) => error.to_string(),
+/// Reads the secret for a `_from_file` setting. The error does not name the file, because the administrator may have
+/// written the password itself in place of the file's name.
+fn secret(file: io::Result<File>) -> Result<String, String> {
+    let cause = match password(file) {
         // An empty file is more likely to come from a failed step of a script than from a device without a password.
-        (_, Ok(password)) if password.is_empty() => "it is empty".to_owned(),
-        (_, Ok(password)) => return Ok(password),
+        Ok(password) if password.is_empty() => "it is empty".to_owned(),
+        Ok(password) => return Ok(password),
+        Err(cause) => cause,
     };
     Err(format!("cannot use that file: {cause}"))
+}
+
+/// Reads a password, which may be empty, from a file.
+pub(crate) fn password(file: io::Result<File>) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    match file.and_then(|file| file.take(PASSWORD_BYTES_MAX.into()).read_to_end(&mut bytes)) {
+        Err(error) => Err(describe(&error)),
+        Ok(length) if length == usize::from(PASSWORD_BYTES_MAX) => Err("it is too long for a password".to_owned()),
+        Ok(_) => belay_config::password(&bytes).map_err(|error| error.to_string()),
+    }
 }

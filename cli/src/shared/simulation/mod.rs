@@ -17,7 +17,6 @@ use belay_proto::control::SnapshotParameters;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
 use belay_proto::{NodeId, ServiceName};
-use belay_system::describe;
 use moves::{Action, Move};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -126,8 +125,8 @@ fn shortened(text: &str) -> String {
 pub(crate) fn begin(socket: &Path, file: &Path) -> Result<(WhatIf, Played), Failure> {
     let name = file.display().to_string();
     let unreadable = |reason: &str| Failure::of(format!("cannot read {name}: {reason}"));
-    let bytes = std::fs::read(file).map_err(|error| unreadable(&describe(&error)))?;
-    let (bytes, _) = super::config::secret_files::for_check(socket, file, &bytes);
+    let text = super::config::findings::read(file)?;
+    let (bytes, _) = super::config::secret_files::for_check(socket, file, text.as_bytes());
     let text = belay_config::decode(&bytes).map_err(|error| unreadable(&error.to_string()))?;
     let made = WhatIf::cold(&text, &BTreeSet::new());
     made.map_err(|error| match error {
