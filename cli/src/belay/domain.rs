@@ -111,9 +111,8 @@ pub(super) fn run(socket: &Path, command: DomainCommand, console: &mut Console) 
             (format!("domain {name}"), edits, how)
         }
         DomainCommand::Order { name, nodes, approval } => {
-            let old = ActiveConfig::ask(socket)?;
-            let change = old.edited(&order(&old.cluster, &name, nodes))?;
-            return change::apply_change(socket, change, approval, console).map(Outcome::status);
+            let make = |old: &ActiveConfig, _: &mut _| old.edited(&order(&old.cluster, &name, nodes.clone()));
+            return change::apply_anew(socket, make, approval, console).map(Outcome::status);
         }
         DomainCommand::Remove { name, how } => (format!("domain {name}"), vec![Edit::RemoveDomain(name)], how),
         DomainCommand::AddNode { name, node, how } => {

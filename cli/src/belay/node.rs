@@ -24,6 +24,8 @@ use clap::Subcommand;
 use std::io::IsTerminal;
 use std::path::Path;
 
+type EditsFor = Box<dyn Fn(&belay_config::Cluster) -> Vec<belay_config::edit::Edit>>;
+
 /// List, add, change and remove hosts
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {
@@ -106,15 +108,22 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
         return run_for_cluster(socket, ClusterRequest::Trust { node }.into(), console);
     }
     let old = ActiveConfig::ask(socket)?;
-    let (what, edits, how, steps) = match command {
+    // The edits depend on the other hosts, so they are made anew if another change comes first.
+    let (what, edits_for, how, steps): (_, EditsFor, _, _) = match command {
         NodeCommand::List | NodeCommand::Trust { .. } => return Ok(0),
         NodeCommand::Set { name, settings, approval } => {
             return make(socket, &set(&Subject::Node(name), settings), approval, console);
         }
         NodeCommand::Add { name, settings, fence, how } => {
-            let methods = fence.iter().map(|text| method(socket, text)).collect::<Result<_, _>>()?;
+            let methods: Vec<_> = fence.iter().map(|text| method(socket, text)).collect::<Result<_, _>>()?;
             let steps = steps_to_add(&name, socket);
-            (format!("host {name}"), add_node(&old.cluster, name, methods, settings), how, steps)
+            let what = format!("host {name}");
+            (
+                what,
+                Box::new(move |cluster| add_node(cluster, name.clone(), methods.clone(), settings.clone())),
+                how,
+                steps,
+            )
         }
         NodeCommand::Remove { name, how } => {
             if !how.approval.yes
@@ -125,15 +134,18 @@ pub(super) fn run(socket: &Path, command: NodeCommand, console: &mut Console) ->
                 change::nothing_changes(old.version, console);
                 return Ok(Outcome::Declined.status());
             }
-            (format!("host {name}"), remove_with_own_devices(&old.cluster, &name), how, steps_to_remove(&name))
+            let (what, steps) = (format!("host {name}"), steps_to_remove(&name));
+            (what, Box::new(move |cluster| remove_with_own_devices(cluster, &name)), how, steps)
         }
     };
-    if how.is_done(socket, &what, &edits, console)? {
+    if how.is_done(socket, &what, &edits_for(&old.cluster), console)? {
         return Ok(0);
     }
-    let change = old.edited(&edits)?;
-    let cluster = cluster_of(&change.text).ok();
-    let outcome = change::apply_change(socket, change, how.approval, console)?;
+    let mut cluster = None;
+    let make = |active: &ActiveConfig, _: &mut _| {
+        active.edited(&edits_for(&active.cluster)).inspect(|change| cluster = cluster_of(&change.text).ok())
+    };
+    let outcome = change::apply_anew(socket, make, how.approval, console)?;
     if outcome == Outcome::Applied {
         console.print(&steps)?;
         if let Some(cluster) = cluster {

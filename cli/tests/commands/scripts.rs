@@ -53,13 +53,21 @@ fn values_are_accepted_as_people_type_them_and_an_endless_file_is_refused() {
 #[test]
 fn changes_at_the_same_time_all_take_effect() {
     let hosts = hosts();
-    let lines = (0..4).map(|number| format!("vm add new{number} path=/vms autostart=0 --yes"));
+    let template = file(&hosts, "template.xml", "<cluster><fence_daemon post_join_delay='31'/></cluster>");
+    let lines = [
+        "vm add new1 path=/vms autostart=0",
+        "vm add new2 path=/vms autostart=0",
+        "service add shop --ip 192.0.2.77 autostart=0",
+        "notify set mail=ops@example.com",
+        &format!("config apply {template}"),
+    ];
+    let lines = lines.map(|line| format!("{line} --yes"));
     let versions: BTreeSet<Option<u64>> = std::thread::scope(|scope| {
         let hosts = &hosts;
         let commands = Vec::from_iter(lines.map(|line| scope.spawn(move || change(hosts, &line))));
         commands.into_iter().map(|command| command.join().unwrap()["version"].as_u64()).collect()
     });
-    assert_eq!(versions.len(), 4);
+    assert_eq!(versions.len(), 5);
 }
 
 #[test]

@@ -56,7 +56,9 @@ pub(super) fn run(socket: &Path, options: &Apply, console: &mut Console) -> Resu
     // raised, that version must become active, or the daemon would report the file as edited forever.
     let is_own = options.file.is_none() || host_file::cluster_conf(socket).is_ok_and(|(_, own)| own == text);
     if options.ignore_version || !is_own && template::lacks_version(&text) {
-        return apply_template(socket, name, &text, options, console);
+        return change::until_first(socket, options.approval, console, |active, is_repeated, console| {
+            apply_template(socket, (&name, &text), (active, is_repeated), options, console)
+        });
     }
     if let Ok(own) = findings::cluster_of(&text) {
         if options.prune {
@@ -77,22 +79,21 @@ pub(super) fn run(socket: &Path, options: &Apply, console: &mut Console) -> Resu
 
 fn apply_template(
     socket: &Path,
-    name: String,
-    text: &str,
+    (name, text): (&str, &str),
+    (old, is_repeated): (&ActiveConfig, bool),
     options: &Apply,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
-    let old = ActiveConfig::ask(socket)?;
     let completed = template::complete(text, &old.text, options.prune);
     let checked = completed.as_ref().map_or(text, |it| &it.in_its_lines);
-    let checked = change::check(socket, &name, checked, Some((&old.text, Origin::Template)), console)?;
+    let checked = change::check(socket, name, checked, Some((&old.text, Origin::Template)), console)?;
     let (Some(_), Some(completed)) = (checked, completed) else { return Ok(Outcome::Invalid) };
     if !completed.kept.is_empty() {
         console.print(&format!("Not in {name}, and kept without --prune: {}\n", several(&completed.kept)))?;
     }
     if means_the_same(&old.text, &completed.text) {
-        return change::does_not_differ(&name, old.version, console);
+        return change::does_not_differ(name, old.version, console);
     }
-    let change = Change { origin: Origin::Template, ..Change::new(name, completed.text, old.version) };
+    let change = Change { origin: Origin::Template, is_repeated, ..Change::new(name, completed.text, old.version) };
     change::apply_validated(socket, change, options.approval, console)
 }

@@ -4,6 +4,8 @@
 use crate::shared::config::change::{self, ActiveConfig, Approval, Outcome};
 use crate::shared::config::fallback::{accept_bmc_only, explanation, use_watchdog};
 use crate::shared::console::{Console, Failure};
+use belay_config::Cluster;
+use belay_config::edit::Edit;
 use belay_config::model::FenceDevice;
 use clap::Subcommand;
 use std::path::Path;
@@ -49,10 +51,10 @@ Example:
 
 pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Result<u8, Failure> {
     let old = ActiveConfig::ask(socket)?;
-    let (edits, approval) = match choice {
+    let (edits_for, approval): (fn(&Cluster) -> Vec<Edit>, _) = match choice {
         Fallback::Watchdog(approval) => {
             console.print(&format!("{}\n", explanation(&old.cluster)))?;
-            (use_watchdog(&old.cluster), approval)
+            (use_watchdog, approval)
         }
         Fallback::Ceph { aliases, approval } => {
             let edits = super::ceph::set_up(socket, &old.cluster, &aliases, approval.dry_run)?;
@@ -62,14 +64,15 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
             if !approval.dry_run && !old.cluster.fence_devices.values().any(FenceDevice::is_blocklist) {
                 console.print(super::ceph::KEY_EXISTS)?;
             }
-            (edits, approval)
+            return change::apply_change(socket, old.edited(&edits)?, approval, console).map(Outcome::status);
         }
         Fallback::None(approval) => {
             console.print(
                 "If a host loses power together with its BMC, its VMs stay down until you run\nbelay ack-fence.\n\n",
             )?;
-            (accept_bmc_only(&old.cluster), approval)
+            (accept_bmc_only, approval)
         }
     };
-    change::apply_change(socket, old.edited(&edits)?, approval, console).map(Outcome::status)
+    change::apply_anew(socket, |active, _| active.edited(&edits_for(&active.cluster)), approval, console)
+        .map(Outcome::status)
 }

@@ -1,6 +1,7 @@
 //! `belay notify show` and `belay notify set`: the notification settings. The doc comments on the clap types are the
 //! `--help` texts.
 
+use crate::shared::config::change::Change;
 use crate::shared::config::change::{self, ActiveConfig, Approval, Outcome};
 use crate::shared::config::findings::cluster_of;
 use crate::shared::config::versions::protocol_in_force;
@@ -72,15 +73,23 @@ fn show(now: &Notifications, console: &mut Console) -> Result<(), Failure> {
 }
 
 fn set(socket: &Path, words: &[String], approval: Approval, console: &mut Console) -> Result<Outcome, Failure> {
-    let in_force = ActiveConfig::ask(socket)?;
     let settings = read_settings(words, console)?;
+    change::apply_anew(socket, |active, console| change_of(socket, active, &settings, console), approval, console)
+}
+
+fn change_of(
+    socket: &Path,
+    in_force: &ActiveConfig,
+    settings: &Attributes,
+    console: &mut Console,
+) -> Result<Change, Failure> {
     let change = in_force.edited(&edits::set(&Subject::Notifications, settings.clone()))?;
     if let Ok(cluster) = cluster_of(&change.text) {
         let new = cluster.notifications;
-        if let Some(problem) = why_without_effect(&settings, &new) {
+        if let Some(problem) = why_without_effect(settings, &new) {
             return Err(Failure::of(format!("{problem}. Nothing was changed")));
         }
-        if let Some(name) = secret_for_another_server(&settings, &in_force.cluster.notifications, &new) {
+        if let Some(name) = secret_for_another_server(settings, &in_force.cluster.notifications, &new) {
             return Err(Failure::of(format!(
                 "the new webhook would get the {name} of the old one. Enter it again, or remove it with {name}="
             )));
@@ -90,7 +99,7 @@ fn set(socket: &Path, words: &[String], approval: Approval, console: &mut Consol
             console.print_error("warning: hosts with an older Belay send plain JSON without headers: upgrade them");
         }
     }
-    change::apply_change(socket, change, approval, console)
+    Ok(change)
 }
 
 /// If the webhook moves to another server, returns a setting that would be carried over without being given again.

@@ -6,7 +6,7 @@ mod resources;
 mod test_run;
 
 use crate::shared::checks::WAIT;
-use crate::shared::config::change::{self, ActiveConfig, Approval, Outcome};
+use crate::shared::config::change::{self, Approval, Outcome};
 use crate::shared::config::edits::{Setting, make, set, setting};
 use crate::shared::config::if_needed::IdempotentOptions;
 use crate::shared::config::versions::protocol_in_force;
@@ -19,6 +19,7 @@ use belay_proto::text::word;
 use belay_proto::{FeatureGate, ServiceName, ServiceState, Span};
 use clap::Subcommand;
 use resources::Resources;
+use std::convert::identity;
 use std::path::Path;
 
 /// Manage services: virtual IPs, file systems and programs
@@ -134,7 +135,6 @@ fn add(
     let name = name.strip_prefix("service:").unwrap_or(name);
     let service = ServiceName::of_kind(ServiceName::RESOURCE_GROUP, name)
         .map_err(|error| Failure::new(2, format!("belay: {error}")))?;
-    let in_force = ActiveConfig::ask(socket)?;
     if !protocol_in_force(socket)?.has(FeatureGate::ServicesRun) {
         let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
                     are older with: belay status";
@@ -144,7 +144,7 @@ fn add(
     if how.is_done(socket, service.as_str(), &edits, console)? {
         return Ok(0);
     }
-    let outcome = change::apply_change(socket, in_force.edited(&edits)?, how.approval, console)?;
+    let outcome = change::apply_edits(socket, &edits, identity, how.approval, console)?;
     if outcome == Outcome::Applied {
         service_check::tell_after_add(socket, &[service], console);
     }

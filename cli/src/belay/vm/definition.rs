@@ -53,8 +53,8 @@ impl Vm<'_> {
         let none = |setting: &str| (setting.to_owned(), String::new());
         let edits = set(&Subject::Vm(self.vm.name().to_owned()), vec![none("path"), none("xmlfile")]);
         let definitions = Definitions::from([(self.vm.clone(), change::Definition { text, runs_on: None })]);
-        let change = Change { definitions, ..ActiveConfig::ask(self.socket)?.edited(&edits)? };
-        change::apply_change(self.socket, change, approval, console).map(Outcome::status)
+        let complete = |change| Change { definitions: definitions.clone(), ..change };
+        change::apply_edits(self.socket, &edits, complete, approval, console).map(Outcome::status)
     }
 
     /// The number and the text of the given version, or of the active one if `version` is `None`.

@@ -133,7 +133,7 @@ pub(crate) enum Outcome {
     Declined,
     /// The text has errors.
     Invalid,
-    /// Another change came first. Only [`apply_edits`] sees this.
+    /// Another change came first. Only [`until_first`] sees this.
     Overtaken,
 }
 
@@ -230,9 +230,6 @@ pub(crate) fn apply_change(
 }
 
 /// Applies edits to the active configuration. `complete` can add to the change.
-///
-/// If another change comes first, `--yes` repeats the edits on the new version, because the administrator has named
-/// settings and not a whole text. Without it they have confirmed a preview that is out of date.
 pub(crate) fn apply_edits(
     socket: &Path,
     edits: &[Edit],
@@ -240,11 +237,34 @@ pub(crate) fn apply_edits(
     approval: Approval,
     console: &mut Console,
 ) -> Result<Outcome, Failure> {
+    apply_anew(socket, |active, _| active.edited(edits).map(&complete), approval, console)
+}
+
+/// Applies the change that `make` derives from the active configuration.
+pub(crate) fn apply_anew(
+    socket: &Path,
+    mut make: impl FnMut(&ActiveConfig, &mut Console) -> Result<Change, Failure>,
+    approval: Approval,
+    console: &mut Console,
+) -> Result<Outcome, Failure> {
+    until_first(socket, approval, console, |active, is_repeated, console| {
+        apply_change(socket, Change { is_repeated, ..make(active, console)? }, approval, console)
+    })
+}
+
+/// Calls `attempt` with the active configuration, and with the value for [`Change::is_repeated`].
+///
+/// If another change comes first, `--yes` repeats the attempt on the new version, because the administrator has named
+/// settings and not a whole text. Without it they have confirmed a preview that is out of date.
+pub(crate) fn until_first(
+    socket: &Path,
+    approval: Approval,
+    console: &mut Console,
+    mut attempt: impl FnMut(&ActiveConfig, bool, &mut Console) -> Result<Outcome, Failure>,
+) -> Result<Outcome, Failure> {
     let mut attempts = 1..ATTEMPTS;
     loop {
-        let is_repeated = approval.yes && attempts.next().is_some();
-        let change = Change { is_repeated, ..complete(ActiveConfig::ask(socket)?.edited(edits)?) };
-        match apply_change(socket, change, approval, console)? {
+        match attempt(&ActiveConfig::ask(socket)?, approval.yes && attempts.next().is_some(), console)? {
             Outcome::Overtaken => console.print("Another change came first, so this one is made anew.\n")?,
             outcome => return Ok(outcome),
         }
