@@ -6,7 +6,7 @@ use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{MemberState, Status};
 use belay_proto::migration::MigrationStatus;
 use belay_proto::serving::Serving;
-use belay_proto::{Code, NodeId, ServiceState};
+use belay_proto::{Code, NodeId, NodeMode, ServiceState};
 use std::path::Path;
 
 fn healthy() -> Status {
@@ -19,13 +19,15 @@ fn healthy() -> Status {
 fn wait_and_the_monitor_judge_each_state() {
     // The statuses of `wait`, of `wait --all-hosts` and of the monitor, and a part of what they say.
     type Case = (fn(&mut Status), [u8; 3], &'static str);
-    let cases: [Case; 12] = [
+    let cases: [Case; 14] = [
         (|_| {}, [0, 0, 0], "BELAY OK - 1 of 1 VM running | hosts=3;;;0;3 running=1;;;0;1 alarms=0;;;0\n"),
         (|it| it.quorate = false, [124, 124, 2], "CRITICAL - no quorum"),
         (|it| it.age_ms = 600_000, [124, 124, 2], "is stalled"),
         (|it| it.members[2] = member(3, "n3", false), [124, 124, 2], "n3 is lost"),
         (|it| (it.members[2].online, it.members[2].state) = (false, MemberState::Down), [0, 124, 1], "n3 down"),
         (|it| it.members[2].unprotected = Some(String::new()), [0, 0, 1], "WARNING - n3 unprotected"),
+        (|it| it.members[2].mode = NodeMode::Maintenance, [0, 0, 1], "WARNING - n3 in maintenance"),
+        (|it| it.members[2].mode = NodeMode::Standby, [0, 0, 0], "BELAY OK"),
         (|it| it.services[0].state = ServiceState::Starting, [124, 124, 1], "vm:a is starting"),
         (|it| it.services[0].state = ServiceState::Stopped, [124, 124, 2], "CRITICAL - vm:a"),
         (|it| it.services[0].state = ServiceState::Migrating, [124, 124, 0], "vm:a is migrating"),
