@@ -3,6 +3,7 @@
 //! Only the parts that Belay checks or compares are parsed. Rewrites replace byte ranges of the original text, so
 //! everything else passes through unchanged.
 
+mod cache;
 mod ceph;
 mod chain;
 mod choices;
@@ -33,6 +34,7 @@ use belay_proto::value::{bytes_per, visible};
 use roxmltree::{ExpandedName, Node, TextPos};
 use std::fmt;
 
+pub use cache::disks_without_flushes;
 pub use ceph::CephMonitors;
 pub use chain::{Backing, with_confirmed_chains};
 pub use choices::{choices, with_choices};
@@ -43,6 +45,7 @@ pub use disks::{
 };
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
+pub use huge_pages::uses_memfd;
 pub use layout::is_same_xml;
 pub use media::{temporary_media, with_drives_of};
 pub use migration::unmigratable;

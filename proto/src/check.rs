@@ -96,6 +96,8 @@ pub enum FindingKind {
     Unverifiable,
     /// Several VMs listen on the same fixed port, so none of them can start on a host that runs another one.
     SharedPort,
+    /// QEMU ignores the flushes of a disk, so the loss of the host loses writes that the guest believes to be stored.
+    UnsafeCache,
     /// A kind that older builds do not know.
     #[cfg(feature = "next-protocol")]
     Next,
@@ -132,6 +134,7 @@ impl FindingKind {
                 | Self::WatchdogDriver
                 | Self::Unverifiable
                 | Self::SharedPort
+                | Self::UnsafeCache
         )
     }
 }
@@ -206,7 +209,7 @@ crate::since! {
         SERVICES: Resource;
         V0_3: AfterBoot;
         V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages, ForwardDelay, ShutdownDelay, WatchdogDriver;
-        V0_5: FailedStart, Unverifiable, SharedPort;
+        V0_5: FailedStart, Unverifiable, SharedPort, UnsafeCache;
         NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }

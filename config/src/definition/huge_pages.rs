@@ -3,7 +3,8 @@
 //! `<hugepages/>` alone means the host's default page size for all memory. A `<page>` with a `nodeset` applies to those
 //! NUMA nodes of the guest, and one without applies to the rest.
 
-use super::{bytes_of, child, children, mib};
+use super::{attribute_of, bytes_of, child, children, mib};
+use crate::limits::parse_xml;
 use belay_proto::huge_pages::{HugeMemory, PageSize};
 use roxmltree::Node;
 
@@ -30,6 +31,13 @@ pub(super) fn needed(domain: Node<'_, '_>, memory_mib: u64) -> HugeMemory {
     // A guest without NUMA nodes may still name node 0.
     let of_rest = pages().find(|page| numa.is_none() || !page.has_attribute("nodeset"));
     of_rest.map_or(needed, |page| needed.plus(in_pages(page, rest_mib)))
+}
+
+/// Whether the domain's memory is anonymous, so that its huge pages need no mount of hugetlbfs.
+#[must_use]
+pub fn uses_memfd(xml: &str) -> bool {
+    let Ok(document) = parse_xml(xml) else { return false };
+    child(document.root_element(), "memoryBacking").and_then(|it| attribute_of(it, "source", "type")) == Some("memfd")
 }
 
 /// So much memory in the pages of a `<page>`. libvirt also accepts the size of ordinary pages there.

@@ -114,6 +114,9 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
 
     // All memory of the two other hosts is in huge pages now.
     ["h2", "h3"].into_iter().try_for_each(|name| set_pool(name, 1 << 30))?;
+    for host in cluster.lab.hosts() {
+        host.must("mkdir -p /dev/hugepages && { mountpoint -q /dev/hugepages || mount -t hugetlbfs hugetlbfs /dev/hugepages; }")?;
+    }
     says(host, "belay vm check huge", 0, &["vm:huge can run on two hosts or more"])?;
     says(host, "belay check --survives 1", 3, &["no host has 32 MiB free: h2 has 0, h3 has 0"])?;
     ["h2", "h3"].into_iter().try_for_each(|name| set_pool(name, 0))?;

@@ -2,6 +2,7 @@
 
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::huge_pages::{HugeMemory, PageSize, Pool, Pools};
+use belay_system::mounts::Mounts;
 use std::fs;
 use std::path::Path;
 
@@ -46,9 +47,36 @@ pub(crate) fn findings(pools: &Pools, needed: HugeMemory) -> Vec<Finding> {
     PageSize::ALL.into_iter().filter_map(too_small).collect()
 }
 
+/// A finding for each page size without a hugetlbfs mount. libvirt backs the memory with a file there, unless the domain
+/// uses memfd. systemd mounts only the default size.
+pub(crate) fn missing_mounts(mounts: &Mounts, needed: HugeMemory) -> Vec<Finding> {
+    let all = || mounts.0.iter().filter(|mount| mount.kind == "hugetlbfs");
+    let option = |size: PageSize| format!("pagesize={}M", size.mib());
+    let named = [(PageSize::TwoMib, needed.two_mib), (PageSize::OneGib, needed.one_gib)].into_iter();
+    let missing = named.filter(|(size, mib)| *mib > 0 && !all().any(|mount| mount.options.contains(&option(*size))));
+    // For pages without a size, libvirt takes any mount.
+    let any = (needed.default_size > 0 && all().next().is_none()).then(String::new);
+    let finding = |with: String| {
+        let text =
+            format!("the VM needs huge pages, but no hugetlbfs{with} is mounted: mount one, and restart libvirt");
+        Finding::new(FindingKind::HugePages, text)
+    };
+    missing.map(|(size, _)| format!(" with {}", option(size))).chain(any).map(finding).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pages_need_a_mount_of_their_size() {
+        let usual = Mounts::parse("1 0 0:40 / /dev/hugepages rw - hugetlbfs hugetlbfs rw,pagesize=2M");
+        let small = HugeMemory { default_size: 2, two_mib: 2, one_gib: 0 };
+        assert_eq!(missing_mounts(&usual, small), []);
+        assert_eq!(missing_mounts(&Mounts::default(), small).len(), 2);
+        let found = missing_mounts(&usual, HugeMemory { one_gib: 1024, ..small });
+        assert!(found.len() == 1 && found[0].text.contains("no hugetlbfs with pagesize=1024M"), "{found:?}");
+    }
 
     #[test]
     fn a_domain_needs_reserved_or_surplus_pages_of_its_size() {

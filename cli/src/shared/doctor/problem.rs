@@ -78,7 +78,7 @@ impl Problem {
 pub(crate) fn subject(kind: FindingKind) -> &'static str {
     let kind = match kind {
         FindingKind::QuorumDevice => FindingKind::Link,
-        FindingKind::StorageLock => FindingKind::StorageSetting,
+        FindingKind::StorageLock | FindingKind::UnsafeCache => FindingKind::StorageSetting,
         FindingKind::WatchdogDriver => FindingKind::Watchdog,
         FindingKind::SharedPort => FindingKind::Conflict,
         FindingKind::AfterBoot => NEED,
@@ -154,7 +154,7 @@ pub(crate) struct DoctorReport {
     /// For each NFS 4 share with disks of VMs, whether a failover waits for its lease.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) nfs_shares: Vec<String>,
-    /// Recommended changes of `cluster.conf`, which do not count as problems.
+    /// Recommended changes, which do not count as problems.
     pub(crate) advice: Vec<String>,
     /// A sentence on how many host failures the cluster can tolerate.
     pub(crate) quorum: Option<String>,
@@ -177,7 +177,7 @@ impl DoctorReport {
             let _ = writeln!(end, "NFS locks\n  {}\n", self.nfs_shares.join("\n  "));
         }
         if !self.advice.is_empty() {
-            let _ = writeln!(end, "recommended, with belay config edit\n  {}\n", self.advice.join("\n  "));
+            let _ = writeln!(end, "recommended (belay config edit changes settings)\n  {}\n", self.advice.join("\n  "));
         }
         if !self.fine.is_empty() {
             let _ = writeln!(end, "No problems found in: {}.", self.fine.join(", "));

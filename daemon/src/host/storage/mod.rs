@@ -9,7 +9,7 @@ mod nfs;
 #[cfg(test)]
 mod tests;
 
-use belay_config::definition::{Pool, Source, VmDefinition};
+use belay_config::definition::{Pool, Source, VmDefinition, disks_without_flushes};
 use belay_proto::Span;
 use belay_proto::check::{Finding, FindingKind};
 use belay_system::mounts::Mounts;
@@ -62,6 +62,14 @@ fn not_checked(what: &str, reason: &str) -> Finding {
     Finding::new(FindingKind::StorageSetting, format!("the settings of {what} were not checked, because {reason}"))
 }
 
+fn unsafe_cache(target: &str) -> Finding {
+    let text = format!(
+        "the disk {target} has cache='unsafe', so the loss of its host also loses writes that the guest has flushed: use \
+         cache='none'"
+    );
+    Finding::new(FindingKind::UnsafeCache, text)
+}
+
 /// The cached facts about this host's storage.
 #[derive(Debug)]
 struct Storage {
@@ -78,7 +86,7 @@ impl Storage {
     }
 
     fn findings(&mut self, xml: &str, timeout: Span) -> Vec<Finding> {
-        let mut found = BTreeSet::new();
+        let mut found = BTreeSet::from_iter(disks_without_flushes(xml).iter().map(|target| unsafe_cache(target)));
         for disk in VmDefinition::read(xml).map(|vm| vm.disks).unwrap_or_default() {
             let Some(path) = disk.source.and_then(|source| self.path_of(&source)) else { continue };
             if !disk.optional {

@@ -145,3 +145,11 @@ fn a_manual_iscsi_login_is_reported_unless_a_pool_makes_it() {
     host.write("/etc/libvirt/storage/p.xml", "<pool type='iscsi'><source><device path='iqn.a'/></source></pool>");
     assert_eq!(host.text("/dev/vg/lv"), "");
 }
+
+#[test]
+fn a_writable_disk_that_ignores_flushes_is_found() {
+    let mut host = Host::with_nfs("vers=4.2");
+    let mut kinds = |more: &str| host.kinds(&IMAGE.replace("</disk>", &format!("{more}</disk>")));
+    assert_eq!(kinds("<driver cache='unsafe'/>"), [FindingKind::UnsafeCache]);
+    assert_eq!([kinds("<driver cache='writeback'/>"), kinds("<driver cache='unsafe'/><readonly/>")], [[]; 2]);
+}

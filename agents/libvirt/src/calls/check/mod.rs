@@ -23,9 +23,10 @@ use crate::dispatcher::OpenCall;
 use crate::hardware::huge_pages;
 use crate::lookup;
 use crate::network_disks::probe::Probe;
-use belay_config::definition::{DiskImages, Drive, Image, Location, Needs, VmDefinition};
+use belay_config::definition::{DiskImages, Drive, Image, Location, Needs, VmDefinition, uses_memfd};
 use belay_proto::agent::{Answer, Fault, Objections, OtherHost};
 use belay_proto::check::{Finding, FindingKind};
+use belay_system::mounts::Mounts;
 pub(super) use candidate::Candidate;
 use std::sync::Arc;
 use virt::connect::Connect;
@@ -59,6 +60,9 @@ pub(super) fn check(context: &Context, open_call: &Arc<OpenCall>, candidate: &Ca
         found.extend(cpus::findings(&needs.pinned_to));
         if let Some(size) = definition.size.filter(|size| !size.huge_pages_mib.is_none()) {
             found.extend(huge_pages::pools().iter().flat_map(|pools| huge_pages::findings(pools, size.huge_pages_mib)));
+            if let (false, Ok(mounts)) = (uses_memfd(candidate.xml), Mounts::read()) {
+                found.extend(huge_pages::missing_mounts(&mounts, size.huge_pages_mib));
+            }
         }
     }
     found.sort();
