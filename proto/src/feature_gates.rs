@@ -347,6 +347,8 @@ rules! {
         LostAgentsAreOutwaited,
         /// A percentage with its sign was an error in `cluster.conf`.
         PercentSignsAreRead,
+        /// A host that shut down stopped a VM as soon as its migration had failed once to each other host.
+        RebootsRetryMigrations,
     }
 }
 

@@ -24,6 +24,10 @@ use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
 pub(super) const PLAN: Plan = Plan { run, due };
 pub(super) const AGAIN: Plan = Plan { run, due: never };
 
+/// How often a VM tries all hosts again. The deadline alone would not do: a migration that transfers memory before it
+/// fails counts as progress, and so moves the deadline.
+const RETRIES_MAX: u32 = 2;
+
 fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
     let mut stops = Vec::new();
@@ -89,8 +93,13 @@ fn after_stop(
                 OnShutdown::Return => Some(AfterStop::Return { until: context.time + placement.return_timeout }),
                 OnShutdown::Stop => Some(elsewhere),
                 OnShutdown::Migrate => {
-                    let blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_)));
-                    let late = last_moment_to_migrate(overview, name, node) <= context.time;
+                    let last_moment = last_moment_to_migrate(overview, name, node);
+                    // A migration often fails for a brief reason, so wait for the next attempt if that is in time.
+                    let is_retried = context.has(FeatureGate::RebootsRetryMigrations)
+                        && record.moves.rounds <= RETRIES_MAX
+                        && record.moves.retry_at.is_some_and(|at| at < last_moment);
+                    let blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_))) && !is_retried;
+                    let late = last_moment <= context.time;
                     (blocked || late || !Abilities::of(name).migrates).then_some(elsewhere)
                 }
             }
