@@ -349,6 +349,8 @@ rules! {
         PercentSignsAreRead,
         /// A host that shut down stopped a VM as soon as its migration had failed once to each other host.
         RebootsRetryMigrations,
+        /// A request for a VM whose host had stopped `belayd` was told to wait for a fencing that never comes.
+        StoppedDaemonsAreNamed,
     }
 }
 

@@ -80,7 +80,7 @@ impl ManagedService<'_> {
             Phase::Started { owner } if owner == to => Ok(Progress::Done),
             Phase::Started { owner } if !self.membership.is_present(owner) => {
                 let reason = format!("{} is lost: it is started elsewhere once that is fenced", self.host_name(owner));
-                Err((Code::Fencing, reason))
+                Err((Code::Fencing, self.advice_for_stopped_daemon(owner).unwrap_or(reason)))
             }
             Phase::Started { owner }
                 if !self.membership.can_probe(owner) && self.context.has(FeatureGate::SilenceHasAnEnd) =>

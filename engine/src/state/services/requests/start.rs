@@ -5,6 +5,7 @@ use crate::life::{AfterStop, Event, Phase};
 use crate::overview::Overview;
 use crate::placement::Obstacle;
 use crate::state::journal::Cause;
+use crate::state::membership::record::NodeState;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::PlacementAttempts;
@@ -62,12 +63,21 @@ impl ManagedService<'_> {
         Ok(Progress::UnderWay)
     }
 
+    /// The reason for refusing a request if the service's host has left on purpose, and so is not going to be fenced. The
+    /// refusal keeps the code of a lost host, which scripts rely on.
+    pub(super) fn advice_for_stopped_daemon(&self, owner: NodeId) -> Option<String> {
+        let has_left = matches!(self.membership.node_state(owner), Some(NodeState::Left { .. }));
+        (has_left && self.context.has(FeatureGate::StoppedDaemonsAreNamed)).then(|| {
+            format!("belayd is stopped on its host {}; run there: systemctl start belayd", self.host_name(owner))
+        })
+    }
+
     fn runs_already(&self, owner: NodeId, target: StartTarget) -> Refusal {
         let host_name = self.host_name(owner);
         if !self.membership.is_present(owner) {
             let reason =
                 format!("{host_name} had it and is lost; it is started elsewhere once {host_name} is proven down");
-            return (Code::Fencing, reason);
+            return (Code::Fencing, self.advice_for_stopped_daemon(owner).unwrap_or(reason));
         }
         let reason = match (&self.record.phase, target) {
             (phase, StartTarget::Member(target)) if phase.counts_as_started() && target != owner => {
