@@ -351,6 +351,8 @@ rules! {
         RebootsRetryMigrations,
         /// A request for a VM whose host had stopped `belayd` was told to wait for a fencing that never comes.
         StoppedDaemonsAreNamed,
+        /// A rolling update paused if the new version of Belay worded a known finding differently.
+        FindingsAreComparedByKind,
     }
 }
 

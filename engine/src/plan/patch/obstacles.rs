@@ -4,11 +4,12 @@
 use super::HostUpdate;
 use crate::overview::{Leaves, Overview};
 use crate::state::State;
+use crate::state::checks::threatens_failover;
 use crate::state::membership::record::NodeState;
 use belay_proto::check::{FindingKind, Found};
 use belay_proto::patch::PatchStep;
 use belay_proto::text::several;
-use belay_proto::{NodeId, NodeMode};
+use belay_proto::{FeatureGate, NodeId, NodeMode};
 
 impl State {
     /// Why the other hosts could not do without this one now: they would lack quorum, or capacity for its services.
@@ -137,13 +138,11 @@ impl HostUpdate<'_> {
     /// A finding of `belay doctor` on the host that was not there before the update. Only kinds for which `counts` is
     /// true are considered.
     pub(super) fn new_finding(self, counts: fn(FindingKind) -> bool) -> Option<String> {
-        let within = |new: &[String], old: &[String]| new.iter().all(|name| old.contains(name));
-        let is_known = |new: &Found| {
-            self.run.baseline_findings.get(&self.host).into_iter().flatten().any(|old| {
-                old.finding == new.finding && within(&new.vms, &old.vms) && within(&new.services, &old.services)
-            })
-        };
-        let new = self.node()?.check.found.iter().find(|found| counts(found.finding.kind) && !is_known(found))?;
+        let baseline = self.run.baseline_findings.get(&self.host).map_or(&[][..], Vec::as_slice);
+        let (now, by_kind) =
+            (&self.node()?.check.found, self.state.overview().context.has(FeatureGate::FindingsAreComparedByKind));
+        let is_known = |new: &Found| is_among(new, baseline) || by_kind && is_reworded(new, now, baseline);
+        let new = now.iter().find(|found| counts(found.finding.kind) && !is_known(found))?;
         let names = [new.vms.as_slice(), &new.services].concat();
         let about = if names.is_empty() { String::new() } else { format!(" for {}", several(&names)) };
         Some(format!("belay doctor finds something new there{about}: {}", new.finding.text))
@@ -164,5 +163,43 @@ impl HostUpdate<'_> {
             let problem = self.node()?.health.problems().find(|it| it.drives_away())?;
             Some(format!("it is no good for guests: {}", problem.text))
         })
+    }
+}
+
+/// Whether `old` has the same kind as `new`, and names all of its VMs and services.
+fn has_same_subject(new: &Found, old: &Found) -> bool {
+    let within = |new: &[String], old: &[String]| new.iter().all(|name| old.contains(name));
+    old.finding.kind == new.finding.kind && within(&new.vms, &old.vms) && within(&new.services, &old.services)
+}
+
+fn is_among(new: &Found, baseline: &[Found]) -> bool {
+    baseline.iter().any(|old| old.finding == new.finding && has_same_subject(new, old))
+}
+
+/// Whether a finding may be an old one in the words of a newer Belay: its subject has no more findings than before.
+///
+/// A finding that threatens a failover never counts as reworded. The check of the watchdog, for example, has one finding
+/// at most, which an update can turn from a remark into the loss of the device.
+fn is_reworded(new: &Found, now: &[Found], baseline: &[Found]) -> bool {
+    let count = |all: &[Found]| all.iter().filter(|other| has_same_subject(new, other)).count();
+    !threatens_failover(new.finding.kind) && count(now) <= count(baseline)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use belay_proto::check::Finding;
+
+    #[test]
+    fn other_words_are_no_new_finding_but_another_kind_vm_or_count_is() {
+        let found = |kind, text, vm: &str| Found::new(Finding::new(kind, text), vec![vm.to_owned()]);
+        let baseline = [found(FindingKind::Network, "no br0", "a")];
+        let is_new = |now: &[Found]| now.iter().any(|it| !is_among(it, &baseline) && !is_reworded(it, now, &baseline));
+        assert!(!is_new(&[found(FindingKind::Network, "br0 is missing", "a")]));
+        assert!(is_new(&[found(FindingKind::Storage, "no br0", "a")]));
+        assert!(is_new(&[found(FindingKind::Network, "no br0", "b")]));
+        assert!(is_new(&[baseline[0].clone(), found(FindingKind::Network, "no br1", "a")]));
+        let [old, new] = ["it is emulated", "it has none"].map(|text| [found(FindingKind::Watchdog, text, "a")]);
+        assert!(!is_reworded(&new[0], &new, &old));
     }
 }
