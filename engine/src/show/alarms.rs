@@ -8,12 +8,14 @@ use super::{cluster, corosync, fencing, hosts, vms};
 use crate::life::{Failure, Phase, moved_away};
 use crate::overview::Overview;
 use crate::plan::member_fencing::Fault;
+use crate::reason::WaitReason;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::membership::LONG_MISSING;
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_reasons::MoveWait;
+use crate::state::services::stored_reasons::StartWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::serving::Serving;
 use belay_proto::text::command;
@@ -91,6 +93,7 @@ impl State {
                 let kind = if name.is_resource_group() { AlarmKind::ServiceDown } else { AlarmKind::VmDown };
                 alarms.push(kind.alarm(text).on(owner()).of([name]));
             }
+            alarms.extend(dead_frozen_alarm(self, name, record, now));
             alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(super::disk_locks::alarm(overview, name, record, now));
             alarms.extend(vms::job_alarm(overview, name, record, now));
@@ -98,6 +101,15 @@ impl State {
         }
         by_urgency(overview, alarms)
     }
+}
+
+/// The alarm for a frozen VM that has died. It comes late, because a VM is often frozen in order to restart it by hand.
+fn dead_frozen_alarm(state: &State, name: &ServiceName, record: &ServiceRecord, now: Timestamp) -> Option<Alarm> {
+    let Some(StartWait::Data { data: WaitReason::DiedFrozen(host) }) = &record.waiting else { return None };
+    let down = now.since(record.transition?);
+    let text = format!("{name} has been down for {down}: {}", state.describe_wait(record)?);
+    let alarm = AlarmKind::FrozenGuestStandsStill.alarm(text).on([state.node_name(*host)]).of([name]);
+    (record.frozen && record.phase.is_idle() && down >= LONG_DOWN && !name.is_resource_group()).then_some(alarm)
 }
 
 /// Marks alarms as critical if they concern a service that is not serving its users, and sorts all alarms by urgency.

@@ -199,9 +199,9 @@ Vm {
     GuestHeld "guest-held" "libvirt is keeping a guest paused" ["HOST: virsh domjobinfo --domain VM"]
         "libvirt has [paused the guest](status.md#paused-guests) for a job, such as a save, a dump or a migration, and that job is \
          taking a long time. Belay waits for it to finish. Check its progress on the VM's host."
-    FrozenGuestStandsStill "frozen-guest-stands-still" "The guest of a frozen VM is paused or has panicked" ["belay unfreeze SERVICE"]
-        "The guest had a kernel panic, or its storage is full or has failed. Belay neither restarts nor resumes a frozen VM. Repair \
-         the fault that the alarm names, and then unfreeze the VM."
+    FrozenGuestStandsStill "frozen-guest-stands-still" "The guest of a frozen VM is paused, has panicked or has died" ["belay unfreeze SERVICE"]
+        "The guest had a kernel panic, its storage is full or has failed, or it died more than ten minutes ago. Belay neither \
+         restarts nor resumes a frozen VM. Repair the fault that the alarm names, and then unfreeze the VM."
     DiskLocked "disk-locked" "A VM cannot start, because its disk is locked" ["belay why SERVICE"]
         "The disk has been locked for more than two minutes, which is longer than the usual lease of an NFS server, so the lock will \
          probably not expire by itself. If the VM's last host is down, boot that host, or [release its locks on the \
