@@ -8,6 +8,7 @@ use crate::shared::config::change::{self, ActiveConfig, Change};
 use crate::shared::config::findings::cluster_of;
 use crate::shared::config::hosts::remove_with_own_devices;
 use crate::shared::config::quorum::sentences;
+use crate::shared::config::safeguards;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect;
 use crate::shared::mode;
@@ -135,11 +136,13 @@ fn question(status: &Status, socket: &Path) -> Result<(Option<String>, String), 
         return Ok((None, "The cluster has removed this host. Move its cluster files aside?".to_owned()));
     };
     if others > 0 {
+        let old = ActiveConfig::ask(socket)?.cluster;
+        let after = |new| format!("{}\n{}", sentences(&new), safeguards::warnings(&old, &new, status));
         let text = format!(
             "The VMs of {} will migrate to the other hosts, and the host will be removed from the cluster. Afterwards: \
-             {}\nContinue?",
+             {}Continue?",
             own.name,
-            cluster_of(&removal_of(&own.name, socket)?.text).map(|cluster| sentences(&cluster)).unwrap_or_default()
+            cluster_of(&removal_of(&own.name, socket)?.text).map_or_else(|_| "\n".to_owned(), after)
         );
         return Ok((Some(own.name.clone()), text));
     }

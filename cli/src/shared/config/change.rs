@@ -12,7 +12,7 @@
 use super::difference::{Named, changed_lines, difference};
 use super::findings::{self, cluster_of};
 use super::versions::{Versions, protocol_in_force};
-use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts, secret_files};
+use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts, safeguards, secret_files};
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect_and_warn;
@@ -321,6 +321,9 @@ pub(crate) fn apply_validated(
     } else {
         Effects::default()
     };
+    if let (Ok(old), Ok(new)) = (cluster_of(&old), cluster_of(&text)) {
+        console.print(&safeguards::warnings(&old, &new, &status))?;
+    }
     if let Some((file, _)) = other_edit {
         console
             .print_error(&format!("{} has other edits, which will be replaced: see belay config diff", file.display()));

@@ -20,6 +20,7 @@ pub(crate) mod missing_on_hosts;
 pub(crate) mod ocf_agents;
 pub(crate) mod quorum;
 pub(crate) mod restarts;
+pub(crate) mod safeguards;
 pub(crate) mod secret_files;
 pub(crate) mod settings;
 pub(crate) mod versions;
