@@ -8,6 +8,7 @@
 
 pub mod corosync;
 pub mod definition;
+mod deprecated;
 mod diagnostic;
 pub mod edit;
 mod encoding;

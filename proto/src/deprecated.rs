@@ -27,6 +27,19 @@ pub type Carried = crate::local_state::LocalStateItem;
 #[deprecated(since = "0.4.0", note = "renamed to `ResourceGroup`")]
 pub type Tree = crate::tree::ResourceGroup;
 
+/// The former name of [`local_state`](crate::local_state).
+#[deprecated(since = "0.3.0", note = "renamed to `local_state`")]
+pub mod belongings {
+    #[allow(deprecated)]
+    pub use crate::local_state::{Carried, LocalState as Belongings, PackedFiles, Part};
+}
+
+impl crate::Protocol {
+    /// The former name of [`Self::LOCAL_STATE`].
+    #[deprecated(since = "0.3.0", note = "renamed to `LOCAL_STATE`")]
+    pub const BELONGINGS: Self = Self::LOCAL_STATE;
+}
+
 impl crate::ServiceName {
     /// The former name of [`Self::RESOURCE_GROUP`].
     #[deprecated(since = "0.4.0", note = "renamed to `RESOURCE_GROUP`")]

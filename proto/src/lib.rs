@@ -53,7 +53,7 @@ pub mod value;
 pub mod witness;
 
 #[allow(deprecated)]
-pub use crate::deprecated::Rule;
+pub use crate::deprecated::{Rule, belongings};
 pub use code::Code;
 pub use corosync::CorosyncFile;
 pub use definition::DefinitionText;
