@@ -46,8 +46,8 @@ pub(crate) struct HostArgs {
     /// Open Belay's ports to the other hosts in firewalld or ufw, as `belay firewall open` does
     #[arg(long)]
     pub(super) open_firewall: bool,
-    /// Once there are three hosts, arm their watchdogs as a fallback for a host that loses power together with its BMC
-    /// [default with --second-address on all hosts]
+    /// Once there are three hosts or a tie-breaker, arm the watchdogs as a fallback for a host that loses power
+    /// together with its BMC [default with --second-address on all hosts]
     #[arg(long)]
     pub(super) watchdog: bool,
     /// Use no watchdog as a fallback. If a host loses power together with its BMC, its VMs stay down until `belay

@@ -60,7 +60,7 @@ pub enum WatchdogUse {
     Auto,
     /// All hosts. If the fence methods of a lost host fail, the expiry of its watchdog proves that it is down.
     Always,
-    /// Like `Always` with three or more hosts, and like `Auto` with fewer.
+    /// Like `Always` with three or more hosts or a tie-breaker, and otherwise like `Auto`.
     ///
     /// The first host of a new cluster can therefore have this setting, and will not reset itself while no other host
     /// could take over its VMs.

@@ -174,8 +174,8 @@ rows! { FenceDaemon {
     "clean_start": Switch(Integer) => clean_start;
     /// Which hosts use [watchdog fencing](watchdog.md), and so reset themselves when they are cut off from the majority.
     /// `auto`: the hosts without a fence method. `always`: all hosts. `fallback`: all hosts once the cluster has three or more,
-    /// and the same as `auto` with fewer. `never`: none. With `two_node`, no host uses its watchdog, whatever this setting
-    /// says.
+    /// or a tie-breaker, and otherwise the same as `auto`. `never`: none. With `two_node`, no host uses its watchdog, whatever
+    /// this setting says.
     "watchdog" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Words(
         &["auto", "always", "fallback", "never"],
         "write auto for hosts without a fence method, always to let every lost host reset itself, fallback for the same \

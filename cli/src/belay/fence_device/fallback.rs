@@ -14,10 +14,11 @@ use std::path::Path;
 pub(in crate::belay) enum Fallback {
     /// Use watchdog self-fencing: a host resets itself when it is cut off from the majority
     #[command(after_help = "\
-This takes effect with three or more hosts. A host that has no watchdog device
-loads a driver for one. If the cluster network fails for longer than
-ride_out, all hosts reset themselves, which kills all VMs. With one corosync
-link, the command sets ride_out to 5 minutes, so that the switch can reboot.
+This takes effect with three or more hosts, or with a tie-breaker. A host that
+has no watchdog device loads a driver for one. If the cluster network fails for
+longer than ride_out, all hosts reset themselves, which kills all VMs. With one
+corosync link, the command sets ride_out to 5 minutes, so that the switch can
+reboot.
 
 Example:
   belay fence-device fallback watchdog")]
