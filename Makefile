@@ -147,7 +147,7 @@ bench: ## this build beside the last release (slow); marks what has become deare
 bench-hosts: ## real corosync: a cold start, a reload, the loss of four hosts, an upgrade (BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=7000)
 ## BENCH_ONLY=failures or upgrade. The upgrade begins with the last release
 	@$(MAKE) --no-print-directory bench PARTS=hosts
-bench-peers: ## Belay and Pacemaker on the same hosts, about an hour; writes docs/benchmarks.md
+bench-peers: ## Belay and Pacemaker on the same hosts, about an hour; writes docs/reference/benchmarks.md
 ## VMS='1 6': these sizes. PARTS=vms, services, drain, storage, witness or outages: one part. ADD=1 keeps the earlier measurements
 	@packaging/install-prerequisites peers
 	@$(MAKE) --no-print-directory build
@@ -160,8 +160,8 @@ book: ## the book for administrators as web pages, with the help texts of all co
 	@command -v mdbook > /dev/null || { echo 'Building mdbook (once, some minutes)'; \
 	    cd / && $(CARGO) install --quiet --locked --no-default-features --features search mdbook; }
 	@rm -rf $(PAGES) && mkdir -p $(BUILT) && cp -r docs $(PAGES) && rm -r $(PAGES)/developers
-	@$(CARGO) run --quiet --locked --package belay-cli --example all-commands > $(PAGES)/all-commands.md
-	@sed -i 's|^- .Commands.(commands.md)|&\n  - [All options](all-commands.md)|' $(PAGES)/SUMMARY.md
+	@$(CARGO) run --quiet --locked --package belay-cli --example all-commands > $(PAGES)/reference/all-commands.md
+	@sed -i 's|^- .Commands.(reference/commands.md)|&\n  - [All options](reference/all-commands.md)|' $(PAGES)/SUMMARY.md
 	@mdbook build --dest-dir $(abspath $(BUILT)/book) $(PAGES)
 	@echo 'Open $(BUILT)/book/index.html'
 console: $(CONSOLE_SCRIPT) ## the page for Cockpit, in console/dist; its tools come from the npm registry
@@ -187,7 +187,7 @@ DEB_ENDING := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)-1_$(shell 
 PACKAGING := Makefile $(wildcard packaging/* packaging/*/* packaging/deb/*/* packaging/ansible/roles/belay/*/*)
 package = packaging/build $1 $(PROFILE) $(BUILT) belay-rhcs-compat $(OLD_NAMES) $(OLD_SERVICES)
 .PHONY: deb-console pack-deb pack-rpm
-deb rpm: ## packages with what `make install` installs, for Debian and Ubuntu, or for RHEL and Fedora (docs/packages.md)
+deb rpm: ## packages with what `make install` installs, for Debian and Ubuntu, or for RHEL and Fedora (docs/how-to/install.md)
 ## `make deb CONSOLE=0` leaves out belay-console, and so needs no npm
 	@$(if $(filter release,$(PROFILE)),packaging/install-prerequisites $@ && $(MAKE) --no-print-directory build)
 	@$(MAKE) --silent pack-$@

@@ -115,11 +115,11 @@ mod tests {
 
     #[test]
     fn the_program_accepts_every_command_in_the_documents_and_help_texts() {
-        // Skip `docs/commands.md`, which is generated and has placeholders in place of arguments.
+        // Skip `docs/reference/commands.md`, which is generated and has placeholders in place of arguments.
         let pages = belay_tidy::files().into_iter().filter(|file| {
             file.is(".md")
-                && file.path != "docs/commands.md"
-                && (file.path.starts_with("docs/") || file.path == "README.md")
+                && file.path != "docs/reference/commands.md"
+                && (file.path.starts_with("docs/") || ["README.md", "UPGRADING.md"].contains(&file.path.as_str()))
         });
         let mut belay = belay::command_line();
         let mut broken = Vec::new();
@@ -143,8 +143,8 @@ mod tests {
         let members = members.map(|state| serde_json::to_value(state).unwrap().as_str().unwrap().to_owned());
         let mut words: Vec<String> =
             ServiceState::ALL.iter().map(|state| state.word().to_owned()).chain(members).collect();
-        let page = fs::read_to_string(root().join("docs/status.md")).unwrap();
-        let tables = page.lines().skip_while(|line| *line != "## VMs");
+        let page = fs::read_to_string(root().join("docs/guide/finding-a-fault.md")).unwrap();
+        let tables = page.lines().skip_while(|line| *line != "## States of VMs");
         let rows = tables.filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         let mut rows: Vec<String> = rows.map(str::to_lowercase).collect();
         // `absent` is not a `MemberState`. A host without quorum shows it for a member whose last known state was

@@ -37,7 +37,7 @@ test("an alarm offers its commands and its help, whatever the VM is called", () 
 });
 
 test("each command of belay in the manual has a button, except the test of fencing and the renewal", () => {
-  const commands = [...readFileSync("../docs/alarms.md", "utf8").matchAll(/^\* `(belay [^`]+)`/gm)].map((match) => match[1]!);
+  const commands = [...readFileSync("../docs/reference/alarms.md", "utf8").matchAll(/^\* `(belay [^`]+)`/gm)].map((match) => match[1]!);
   assert.ok(commands.length > 20);
   const without = commands.filter((command) => words(alarm("", command.split(" "))).length === 0);
   assert.deepEqual(without, ["belay fence test HOST", "belay renew"]);

@@ -19,10 +19,10 @@ fn findings(name: &str, text: &str) -> String {
 
 #[test]
 fn the_complete_configuration_in_the_book_has_no_finding() {
-    let page = fs::read_to_string(checkout().join("docs/by-hand.md")).unwrap();
+    let page = fs::read_to_string(checkout().join("docs/how-to/install.md")).unwrap();
     let example = page.split("```xml\n").nth(1).unwrap().split("```").next().unwrap();
     assert!(example.contains("fence_ipmilan"));
-    assert_eq!(findings("by-hand.md", example), "");
+    assert_eq!(findings("install.md", example), "");
 }
 
 #[test]

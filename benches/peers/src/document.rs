@@ -1,4 +1,4 @@
-//! Writes the record, `docs/developers/peers.md`, and its summary, `docs/benchmarks.md`.
+//! Writes the record, `docs/developers/peers.md`, and its summary, `docs/reference/benchmarks.md`.
 
 use crate::measurements::{Manager, Measurements, What};
 use crate::{Part, machine, summary};
@@ -55,7 +55,7 @@ pub(crate) fn replace(part: Part, text: &str) -> Result<()> {
     let path = lab::repository().join("docs/developers/peers.md");
     let record = with_part(&fs::read_to_string(&path)?, part, text);
     fs::write(&path, &record)?;
-    fs::write(lab::repository().join("docs/benchmarks.md"), summary::page(&record)?)?;
+    fs::write(lab::repository().join("docs/reference/benchmarks.md"), summary::page(&record)?)?;
     eprintln!("written: {}", path.display());
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! `make bench-peers` measures Belay and Pacemaker in turn, on the same hosts with the same VMs or the same service,
-//! and writes `docs/benchmarks.md`.
+//! and writes `docs/reference/benchmarks.md`.
 
 mod belay;
 pub mod costs;
@@ -21,7 +21,7 @@ use clap::Parser;
 use measurements::{Manager, Measurements};
 use site::{Fencing, Site};
 
-/// Measures Belay and Pacemaker in turn, and writes docs/benchmarks.md.
+/// Measures Belay and Pacemaker in turn, and writes docs/reference/benchmarks.md.
 #[derive(Parser)]
 struct Options {
     /// How many VMs the clusters have. Each number stands for one cluster with Belay and one with Pacemaker.

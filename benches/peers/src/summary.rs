@@ -4,13 +4,21 @@ use anyhow::{Context, Result};
 use std::fmt::Write as _;
 
 /// The label in the book, and the first cells of the row in the record.
-const ROWS: [(&str, &str); 13] = [
+const ROWS: [(&str, &str); 15] = [
     ("own defaults: longest outage of a host's network that a guest survives", "longest outage of the network alone"),
     ("own defaults: the same if the storage is away too", "longest outage of the network and the storage"),
     ("own defaults: a host loses power, until its guest writes", "power cut, until the first write"),
     ("own defaults: a host hangs, until its guest writes", "hang, until the first write"),
     ("a host loses power, until its guest writes to iSCSI", "power cut | iSCSI"),
     ("a host loses power, until its guest writes to Ceph", "power cut | Ceph"),
+    (
+        "a host with 40 VMs loses power, until the last QEMU runs",
+        "the host of all VMs loses power: until the last VM runs elsewhere | 40",
+    ),
+    (
+        "a host with only a watchdog of 5 s loses power, until its VM's QEMU runs",
+        "the host of all VMs loses power, and has only a watchdog | 1",
+    ),
     ("QEMU is killed, until the guest writes to iSCSI", "QEMU is killed | iSCSI"),
     ("QEMU is killed, until the guest writes to Ceph", "QEMU is killed | Ceph"),
     ("a host with idle VMs is emptied", "idle guests: until the host is empty"),
@@ -57,7 +65,7 @@ mod tests {
     #[test]
     fn the_book_has_each_row_as_the_record_has_it() {
         let page = page(include_str!("../../../docs/developers/peers.md")).unwrap();
-        assert_eq!(page, include_str!("../../../docs/benchmarks.md"));
+        assert_eq!(page, include_str!("../../../docs/reference/benchmarks.md"));
         assert!(ROWS.iter().all(|(label, _)| page.contains(label)), "{page}");
     }
 }

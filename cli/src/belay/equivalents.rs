@@ -2,7 +2,7 @@
 //!
 //! clap suggests the nearest spelling, which misleads here: for `drain` it would be `domain`. The words are not
 //! aliases, because many have several equivalents that treat running VMs differently, so the administrator must choose.
-//! `docs/from-pacemaker.md` and `docs/from-proxmox.md` have the complete tables.
+//! `docs/how-to/from-pacemaker.md` and `docs/how-to/from-proxmox.md` have the complete tables.
 
 use std::ffi::OsString;
 use std::fmt::Write;

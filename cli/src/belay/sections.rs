@@ -1,4 +1,4 @@
-//! The sections in which `belay --help` and `docs/commands.md` list the commands.
+//! The sections in which `belay --help` and `docs/reference/commands.md` list the commands.
 
 use clap::Command;
 use std::fmt::Write;
@@ -8,18 +8,19 @@ use std::fmt::Write;
 pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     (
         "Set up",
-        "[Set up your first cluster](first-cluster.md), [Add, replace or remove a host](replace-host.md)",
+        "[Set up your first cluster](../guide/first-cluster.md), \
+         [Replace, rename or remove a host](../how-to/hosts.md)",
         &["init", "invite", "join", "leave", "firewall", "witness", "renew", "backup", "restore", "import", "install"],
     ),
     (
         "Monitor and diagnose",
-        "[VM and host states](status.md), [Check hosts and VMs with belay doctor](doctor.md), \
-         [Monitoring and notifications](monitoring.md)",
+        "[Find a fault](../guide/finding-a-fault.md), \
+         [The console, notifications and backups](../guide/monitoring.md)",
         &["status", "wait", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
     ),
     (
         "Start, stop and move VMs and services",
-        "[Protect VMs with high availability](protect.md), [Live migration](migrations.md)",
+        "[Run VMs](../guide/vms.md), [Live migration](migrations.md)",
         &[
             "enable",
             "disable",
@@ -35,16 +36,11 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
             "unlock",
         ],
     ),
-    (
-        "Protect VMs",
-        "[Protect VMs with high availability](protect.md), [VM definitions (domain XML)](definitions.md)",
-        &["vm"],
-    ),
-    ("Protect services", "[Services: virtual IPs, file systems and programs](services.md)", &["service"]),
+    ("Protect VMs", "[Run VMs](../guide/vms.md), [VM definitions (domain XML)](definitions.md)", &["vm"]),
+    ("Protect services", "[Services: virtual IPs, file systems and programs](../guide/services.md)", &["service"]),
     (
         "Work on hosts",
-        "[Rolling updates](patch.md), [Reboots and maintenance](reboots.md), [Fencing (STONITH)](fencing.md), \
-         [Cluster shutdown and power failures](power-failure.md)",
+        "[Maintain the cluster](../guide/maintenance.md), [When something fails](../guide/failures.md)",
         &[
             "patch",
             "maintenance",
@@ -60,7 +56,8 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
     ),
     (
         "Configure",
-        "[Change the configuration](configuration.md), [Failover time and timeouts](timing.md)",
+        "[Change the configuration](../guide/maintenance.md#change-the-configuration), \
+         [Tune the failure detection](../how-to/timeouts.md)",
         &["config", "node", "fence-device", "domain", "rule", "timing"],
     ),
 ];

@@ -1,4 +1,4 @@
-//! Generates `docs/alarms.md` from the list of alarms, and checks that list against the code.
+//! Generates `docs/reference/alarms.md` from the list of alarms, and checks that list against the code.
 
 use crate::belay;
 use crate::console::Console;
@@ -15,9 +15,9 @@ An alarm is a problem that needs an administrator. `belay status` lists the alar
 its name in brackets and advice on what to do. This page explains every alarm in more detail, and `belay help NAME`
 prints the same text. An alarm normally clears by itself when its cause is gone.
 
-The name of an alarm never changes, so [scripts](json.md#alarms), [notifications and alert rules](monitoring.md) can
-rely on it, but its wording may change. In the commands below, replace `HOST`, `SERVICE` (such as `vm:web1`) and `VM`
-(such as `web1`) with the names from the alarm.
+The name of an alarm never changes, so [scripts](json.md#alarms), [notifications](notifications.md) and
+[alert rules](metrics.md#alerts) can rely on it, but its wording may change. In the commands below, replace `HOST`,
+`SERVICE` (such as `vm:web1`) and `VM` (such as `web1`) with the names from the alarm.
 ";
 
 #[test]
@@ -27,7 +27,9 @@ fn the_generated_page_of_alarms_has_each_alarm() {
         if section.replace(row.section) != Some(row.section) {
             let _ = writeln!(page, "\n## {}", row.section.title());
         }
-        let _ = writeln!(page, "\n### {}\n\n**{}.**\n{}", row.name, row.title, textwrap::fill(row.manual, lines()));
+        // The links in the list are relative to `docs`, and this page is in a folder below it.
+        let text = textwrap::fill(&row.manual.replace("](", "](../"), lines());
+        let _ = writeln!(page, "\n### {}\n\n**{}.**\n{text}", row.name, row.title);
         if !row.commands.is_empty() {
             page.push('\n');
         }
@@ -35,7 +37,7 @@ fn the_generated_page_of_alarms_has_each_alarm() {
             let _ = writeln!(page, "* `{command}`{}", if there { " on that host" } else { "" });
         }
     }
-    belay_tidy::generated_page("docs/alarms.md", &page);
+    belay_tidy::generated_page("docs/reference/alarms.md", &page);
 }
 
 /// Wrapping options that break lines only at spaces, so that links stay intact.

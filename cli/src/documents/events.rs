@@ -1,4 +1,4 @@
-//! Writes `docs/events.md` from the list of events.
+//! Writes `docs/reference/events.md` from the list of events.
 
 use belay_proto::history::EventName;
 use std::fmt::Write;
@@ -34,5 +34,5 @@ fn the_generated_page_of_events_has_each_name() {
             let _ = writeln!(page, "| `{}` | {severity} | {} |", name.word(), name.meaning());
         }
     }
-    belay_tidy::generated_page("docs/events.md", &page);
+    belay_tidy::generated_page("docs/reference/events.md", &page);
 }

@@ -1,4 +1,4 @@
-//! Generates `docs/exit-statuses.md` from the result codes of requests, and checks the help texts against it.
+//! Generates `docs/reference/exit-statuses.md` from the result codes of requests, and checks the help texts against it.
 
 use crate::belay;
 use crate::shared::request::TIMEOUT_STATUS;
@@ -23,7 +23,7 @@ const EXCEPTIONS: &str = "
 
 `belay status --monitor` uses the exit statuses of monitoring plugins: 0 OK, 1 warning, 2 critical or no daemon, and 3
 unknown. Without that option, `belay status` exits with 0 whenever the daemon responds. The
-[Cluster Suite's commands](old-commands.md) keep their own exit statuses.
+[Cluster Suite's commands](../how-to/from-cluster-suite.md) keep their own exit statuses.
 ";
 
 const OWN: [(u8, &str); 4] = [
@@ -74,7 +74,7 @@ fn the_generated_page_of_exit_statuses_has_each_result() {
     for (status, (codes, meaning)) in table() {
         let _ = writeln!(page, "| {status} | {codes}| {meaning} |");
     }
-    belay_tidy::generated_page("docs/exit-statuses.md", &(page + EXCEPTIONS));
+    belay_tidy::generated_page("docs/reference/exit-statuses.md", &(page + EXCEPTIONS));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Writes `docs/commands.md`: one row for each command of the command line.
+//! Writes `docs/reference/commands.md`: one row for each command of the command line.
 
 use super::is_shown;
 use crate::belay;
@@ -11,7 +11,7 @@ const INTRODUCTION: &str = "\
 
 This page lists all commands of `belay`. For the options, examples and [exit statuses](exit-statuses.md) of a command,
 add `--help` or read its manual page, such as `man belay-vm-add`. With `--json`, a command prints its result in a form
-[for scripts](json.md). The commands of the Red Hat Cluster Suite have [their own page](old-commands.md).
+[for scripts](json.md). The commands of the Red Hat Cluster Suite have [their own page](../how-to/from-cluster-suite.md).
 
 All users can read the status and the event history. Users in the group `belay` can also run checks such as
 `belay doctor`, and control VMs and hosts. Only root can change the configuration ([permissions](security.md)).
@@ -57,5 +57,5 @@ fn the_generated_page_of_commands_has_each_command() {
     for command in belay.get_subcommands().filter(|command| is_shown(command) && !placed(command)) {
         add_rows(&mut page, "belay", command);
     }
-    belay_tidy::generated_page("docs/commands.md", &page);
+    belay_tidy::generated_page("docs/reference/commands.md", &page);
 }

@@ -73,7 +73,7 @@ pub(super) fn ask(host: &str, agent: &str, options: &HostArgs, console: &mut Con
     } else {
         console.print_error(&format!(
             "warning: the device is not tested, because {agent} reports no power state. It may need further setup, such \
-             as unfencing: see /usr/share/doc/belay/docs/fence-devices.md"
+             as unfencing: see /usr/share/doc/belay/docs/how-to/fence-devices.md"
         ));
     }
     Ok(device)

@@ -115,7 +115,8 @@ fn unfinished(socket: &Path) -> Result<Option<Validated>, Failure> {
         let found = if is_new { file } else { paths::corosync_conf() };
         let text = format!(
             "this host has a configuration that init and join did not write: {}. To use it, see \
-             /usr/share/doc/belay/docs/by-hand.md. To start over, move it away",
+             /usr/share/doc/belay/docs/how-to/install.md#manual-setup-without-init-and-join. To start over, move it \
+             away",
             found.display()
         );
         return Err(Failure::of(text));

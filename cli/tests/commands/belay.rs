@@ -421,7 +421,7 @@ fn help_has_examples_and_invalid_command_lines_exit_with_2() {
 
 #[test]
 fn each_way_to_the_help_has_the_sections_of_the_manual() {
-    let page = include_str!("../../../docs/commands.md");
+    let page = include_str!("../../../docs/reference/commands.md");
     let headings: Vec<&str> = page.lines().filter_map(|line| line.strip_prefix("## ")).collect();
     for (width, line) in [(100, "belay --help"), (80, "belay -h"), (30, "belay help")] {
         let help = run(std::path::Path::new("/nowhere"), width, line).to_string();

@@ -1,4 +1,4 @@
-//! `--json`, and its description in `docs/json.md`.
+//! `--json`, and its description in `docs/reference/json.md`.
 
 use crate::support::{Script, TestCluster, alpha, binary, event, run, said};
 use belay_engine::what_if::WhatIf;
@@ -17,7 +17,7 @@ const CONF: &str = r#"<cluster name="alpha" config_version="7">
 
 /// The fields of a value in the documentation.
 pub(crate) fn documented(value: &str) -> BTreeSet<String> {
-    let text = include_str!("../../../docs/json.md");
+    let text = include_str!("../../../docs/reference/json.md");
     let fields = text.lines().find_map(|line| line.strip_prefix(&format!("| `{value}` | "))).unwrap();
     let fields = fields.split(';').next().unwrap();
     fields.split('`').skip(1).step_by(2).map(str::to_owned).collect()

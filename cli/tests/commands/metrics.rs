@@ -88,7 +88,7 @@ fn the_documents_list_every_metric_and_alerts_and_the_dashboard_use_no_other() {
     let world = TestCluster::new(Script::new(alpha()));
     let printed = names(&run(world.socket(), 80, "belay metrics").out);
     let read = |file: &str| fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap();
-    let documented = read("docs/monitoring.md");
+    let documented = read("docs/reference/metrics.md");
     assert_eq!(names(&documented), printed);
     let alerts = read("packaging/monitoring/alerts.yml");
     for text in [&alerts, &read("packaging/monitoring/dashboard.json")] {
@@ -99,7 +99,7 @@ fn the_documents_list_every_metric_and_alerts_and_the_dashboard_use_no_other() {
             documented.contains(&format!("<a id=\"{}\"></a>{alert} |", alert.to_lowercase())),
             "{alert} has no section"
         );
-        assert!(alerts.contains(&format!("monitoring.md#{}\n", alert.to_lowercase())), "{alert} has no link");
+        assert!(alerts.contains(&format!("metrics.md#{}\n", alert.to_lowercase())), "{alert} has no link");
     }
 }
 

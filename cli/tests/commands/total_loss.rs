@@ -1,4 +1,4 @@
-//! The steps of `docs/total-loss.md`.
+//! The steps of `docs/how-to/disaster-recovery.md`.
 
 use crate::hosts::{CONF, Hosts};
 use std::fs;

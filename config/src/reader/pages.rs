@@ -1,4 +1,4 @@
-//! Writes `docs/settings.md` and the manual page from the reader's tables, for `make pages`.
+//! Writes `docs/reference/settings.md` and the manual page from the reader's tables, for `make pages`.
 
 use super::attribute::{Attribute, Kind};
 use super::element::{ElementSchema, element};
@@ -81,8 +81,8 @@ fn limits(kind: &str) -> String {
 
 fn settings() -> String {
     let mut page = "# Reference of `cluster.conf` settings\n\n\
-         This page lists every element and attribute of `cluster.conf`. [cluster.conf](cluster-conf.md) has an \
-         example, and explains how to write [values](cluster-conf.md#values) such as switches (booleans) and \
+         This page lists every element and attribute of `cluster.conf`. [cluster.conf](reference/cluster-conf.md) has an \
+         example, and explains how to write [values](reference/cluster-conf.md#values) such as switches (booleans) and \
          durations. Attributes marked + are new in Belay: the Red Hat Cluster Suite did not have them.\n"
         .to_owned();
     for rule in sections() {
@@ -113,7 +113,8 @@ fn settings() -> String {
             }));
         }
     }
-    page
+    // The links in the reader's tables are relative to `docs`, and this page is in a folder below it.
+    page.replace("](", "](../")
 }
 
 /// A line of Markdown for a manual page. Code is bold, and a link names its page.
@@ -154,7 +155,7 @@ fn manual(old: &str) -> Option<String> {
 mod tests {
     #[test]
     fn the_generated_page_of_settings_has_the_names_that_the_reader_knows() {
-        belay_tidy::generated_page("docs/settings.md", &super::settings());
+        belay_tidy::generated_page("docs/reference/settings.md", &super::settings());
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The reader, its warnings about unknown names and shell completion follow from the rows. `make pages` writes the schema, the
-//! manual page and `docs/settings.md` from them. A plain attribute needs only its row and its field in the model.
+//! manual page and `docs/reference/settings.md` from them. A plain attribute needs only its row and its field in the model.
 //!
 //! * `new` says that RHCS did not have the attribute. `required` tells the schema that the reader refuses a file without it.
 //! * `inherited` marks what a command such as `belay init` writes, so that a template which omits it does not remove it. If
@@ -56,7 +56,7 @@ pub(super) struct Quorum {
 
 rows! { Quorum {
     /// Lets each host of a two-node cluster keep quorum alone. Watchdogs are then not used, so both hosts need a fence device.
-    /// See [Two-node clusters](two-hosts.md).
+    /// See [Two-node clusters](how-to/two-hosts.md).
     "two_node" inherited: Switch(Integer) => two_node;
     /// The total number of votes, of which quorum needs more than half. The default is the sum of the hosts' votes,
     /// and a lower value has no effect. Normally leave it out, or write 1 with `two_node`. Belay warns about and
@@ -68,8 +68,8 @@ rows! { Quorum {
 rows! { Totem {
     /// Encrypts corosync's traffic between the hosts. It takes effect once all hosts have the same `/etc/corosync/authkey`.
     "secauth": Switch(Same) => secauth = true;
-    /// A preset for the `token` timeout. `fast` is 500 ms, `normal` 1000 ms and `patient` 3000 ms. See [Failover time and
-    /// timeouts](timing.md).
+    /// A preset for the `token` timeout. `fast` is 500 ms, `normal` 1000 ms and `patient` 3000 ms. See [Tune the failure
+    /// detection](how-to/timeouts.md).
     "profile" new: Words(&[PROFILES[0].0, PROFILES[1].0, PROFILES[2].0], "write fast, normal or patient");
     /// Corosync's token timeout, in milliseconds. An unresponsive host is declared lost after 2.2 times this timeout. The
     /// default is that of the profile `normal`.
@@ -79,19 +79,19 @@ rows! { Totem {
 
 rows! { const QDEVICE {
     /// The machine that runs `corosync-qnetd`. In a network partition it decides which of the two hosts keeps quorum, which
-    /// avoids a fence race. See [Two-node clusters](two-hosts.md).
+    /// avoids a fence race. See [Two-node clusters](how-to/two-hosts.md).
     "host" required new: Host;
 }}
 
 rows! { WitnessSettings {
-    /// With `auto`, the hosts write [heartbeats](witness.md) to the witness in `path`, and to witnesses that Belay creates beside
+    /// With `auto`, the hosts write [heartbeats](guide/how-belay-works.md#the-witness) to the witness in `path`, and to witnesses that Belay creates beside
     /// the disks of VMs on shared file systems. `never` turns all heartbeats off, and with them their veto.
     "use" new: Words(&["auto", "never"], "write auto or never") => usage;
     /// The block device or shared directory that `belay witness init` has prepared. It must have this path on all hosts.
     "path" new inherited: Text;
     /// The ID that `belay witness init` has written to that witness. Hosts write to no device that has another ID.
     "id" new inherited: Text;
-    /// Makes that witness a [tie-breaker](tie-breaker.md), which lets one half of the cluster go on. It has no effect with
+    /// Makes that witness a [tie-breaker](how-to/two-hosts.md#the-witness-as-a-tie-breaker), which lets one half of the cluster go on. It has no effect with
     /// `two_node`, or while the sum of the votes is odd.
     "vote" new inherited: Switch(Integer) => vote;
 } other fields { configured }}
@@ -105,7 +105,7 @@ rows! { Node {
     "nodeid" inherited: Number(1, 65_535);
     /// The IP address or name at which corosync on the other hosts reaches this host. The default is `name`.
     "address" new inherited: Host;
-    /// The host's IP address or name in a dedicated [migration network](migrations.md#migration-network-and-bandwidth). The
+    /// The host's IP address or name in a dedicated [migration network](how-to/networks.md#migration-network-and-bandwidth). The
     /// memory of VMs that migrate to this host is sent there, except for VMs with `tunnelled`, or with a `migration_mapping`
     /// for this host.
     "migration_address" new: Host;
@@ -137,7 +137,7 @@ rows! { const DEVICE {
 rows! { const FENCE_DEVICE {
     /// The name by which a `device` refers to this fence device.
     "name" required: Name;
-    /// The [fence agent](fence-agents.md), such as `fence_ipmilan`. It must be a program in `PATH`.
+    /// The [fence agent](reference/fence-agents.md), such as `fence_ipmilan`. It must be a program in `PATH`.
     "agent": Program;
 }}
 
@@ -160,19 +160,19 @@ rows! { FenceDaemon {
     /// How long `belayd` may be down or unresponsive on a running host before that host is fenced. The same time applies after
     /// corosync was stopped cleanly. Less than 5 s causes a warning, because a restart of `belayd` can take that long.
     "daemon_grace" new: Duration => daemon_grace = Span::seconds(30);
-    /// How long a [lost host](fencing.md#a-lost-host-gets-time-to-return) gets to rejoin if it has VMs and still writes its
+    /// How long a [lost host](reference/fencing.md#a-lost-host-gets-time-to-return) gets to rejoin if it has VMs and still writes its
     /// heartbeat, or if the others have only just regained quorum. The VMs of a host that is found to be off fail over at once.
     "quorum_grace" new: Duration => quorum_grace = Span::seconds(60);
     /// How long any other lost host with VMs gets to rejoin, unless it is found to be off. `belay init` writes 10 s. Without
     /// this setting, and with the `profile` `fast`, such a host is fenced at once.
     "silent_grace" new inherited: Duration => silent_grace;
-    /// Whether Belay [releases the NFS locks of a fenced host](storage.md#nfs-locks-of-a-dead-host), so that its VMs need not
+    /// Whether Belay [releases the NFS locks of a fenced host](how-to/nfs.md#nfs-locks-of-a-dead-host), so that its VMs need not
     /// wait for the server's lease. `belay init` turns it on.
     "release_nfs_locks" new inherited: Switch(Same) => release_nfs_locks;
     /// Assumes that hosts which have not joined since the cluster formed are off, instead of fencing them. If such a host is in
-    /// fact running a VM, that VM can [run twice](split-brain.md).
+    /// fact running a VM, that VM can [run twice](reference/split-brain.md).
     "clean_start": Switch(Integer) => clean_start;
-    /// Which hosts use [watchdog fencing](watchdog.md), and so reset themselves when they are cut off from the majority.
+    /// Which hosts use [watchdog fencing](how-to/watchdog.md), and so reset themselves when they are cut off from the majority.
     /// `auto`: the hosts without a fence method. `always`: all hosts. `fallback`: all hosts once the cluster has three or more,
     /// or a tie-breaker, and otherwise the same as `auto`. `never`: none. With `two_node`, no host uses its watchdog, whatever
     /// this setting says.
@@ -182,52 +182,52 @@ rows! { FenceDaemon {
          from three hosts on, or never",
     ) => watchdog;
     /// How long the watchdog may go unfed before it resets its host. A value below 5 s or above 60 s is replaced by that limit.
-    /// Belay [raises the timeout](watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.
+    /// Belay [raises the timeout](how-to/watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.
     "watchdog_timeout" new inherited(has_fallback): Duration => watchdog_timeout = Span::seconds(5);
-    /// For how long a host that has lost the majority [keeps feeding its watchdog](watchdog.md#ride-out-a-network-outage), so
+    /// For how long a host that has lost the majority [keeps feeding its watchdog](how-to/watchdog.md#ride-out-a-network-outage), so
     /// that a switch can reboot. The others wait that much longer for the watchdog of a lost host. The maximum is 30 minutes,
     /// and the default is not to wait.
     "ride_out" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Duration => ride_out;
     /// Whether Belay warns about hosts whose only fence device is their BMC. A BMC [loses power with its
-    /// host](fencing.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
+    /// host](guide/how-belay-works.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
     /// host is not reported as unprotected for that reason.
     "bmc_only" new inherited: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
     /// Whether Belay trusts [fence agents that can report success while the host is still
-    /// running](fence-devices.md#agents-that-prove-nothing). `warn`: it accepts their success as proof and raises an alarm,
+    /// running](reference/fencing.md#agents-that-prove-nothing). `warn`: it accepts their success as proof and raises an alarm,
     /// unless the host has an armed watchdog, for which it then waits instead. `accept`: it always accepts their success.
     /// `refuse`: it never does.
     "unproven_fencing" new: OldWords(&["warn", "accept", "refuse"], "write warn, accept or refuse") => unproven_fencing;
-    /// Which host of a two-node cluster [survives a network partition](two-hosts.md#which-host-survives-a-network-partition).
+    /// Which host of a two-node cluster [survives a network partition](how-to/two-hosts.md#which-host-survives-a-network-partition).
     /// Write the name of a host, `auto` for the host that runs more VMs and services, or `none` to let both race. The
     /// default is `auto`, or `none` if a fence device has a `delay`. The setting is not used with a quorum device.
     "survivor" new: Text;
     /// How long the other host of a two-node cluster waits before it fences the `survivor`. Make it longer than your fence
     /// devices need to power a host off.
     "survivor_delay" new: Duration => survivor_delay = Span::seconds(5);
-    /// How long [storage may hang on one host](storage-failover.md#storage-that-hangs-on-one-host) before Belay considers
+    /// How long [storage may hang on one host](reference/storage.md#storage-that-hangs-on-one-host) before Belay considers
     /// fencing that host. This applies only if another host can read the same disks. With 0, Belay only raises an alarm.
     "storage_timeout" new: Duration => storage_timeout = Span::seconds(60);
-    /// How long a VM may wait for [an unresponsive libvirt](failover.md#libvirt-is-unresponsive) before Belay considers fencing
+    /// How long a VM may wait for [an unresponsive libvirt](reference/vm-failures.md#libvirt-is-unresponsive) before Belay considers fencing
     /// its host. Belay restarts libvirt once after half of this time. With 0, it only raises an alarm.
     "hypervisor_timeout" new: Duration => hypervisor_timeout = Span::seconds(300);
-    /// How long a host that is [cut off from its storage](fence-devices.md#fabric-fencing-and-unfencing) waits before it
+    /// How long a host that is [cut off from its storage](how-to/fence-devices.md#fabric-fencing-and-unfencing) waits before it
     /// reboots itself. This applies to a host that has rejoined after fabric fencing and has no VMs. With 0, it never reboots
     /// itself.
     "cut_off_timeout" new: Duration => cut_off_timeout = Span::seconds(300);
 } other fields { survivor }}
 
 rows! { const NOTIFICATIONS {
-    /// The email addresses that receive [notifications](monitoring.md#notifications) of failures.
+    /// The email addresses that receive [notifications](guide/monitoring.md#notifications) of failures.
     "mail" new: Text;
     /// A URL to which Belay posts each notification.
     "webhook" new: Text;
-    /// The format of the [webhook's](monitoring.md#webhooks) body. `json`, the default, has all fields. `slack`, `mattermost`,
+    /// The format of the [webhook's](reference/notifications.md#webhooks) body. `json`, the default, has all fields. `slack`, `mattermost`,
     /// `discord`, `teams` and `ntfy` send a text in the form that this service expects.
     "format" new: Text;
     /// Additional HTTP headers for the webhook. Write each as `NAME: VALUE`, and separate them with `&#10;`. Belay hides this
     /// value as it does a password.
     "webhook_headers" new: Text;
-    /// A [template](monitoring.md#webhooks) for the webhook's body, instead of `format`. An example is `{"message":
+    /// A [template](reference/notifications.md#webhooks) for the webhook's body, instead of `format`. An example is `{"message":
     /// "${text}"}`. Belay hides this value as it does a password.
     "webhook_body" new: Text;
 }}
@@ -235,7 +235,7 @@ rows! { const NOTIFICATIONS {
 // The attributes of `rm`.
 rows! { Cluster {
     /// Who may have write access to VM definitions that are kept in files. By default, Belay
-    /// [refuses](security.md#who-may-write-definitions) a file that users other than root can change, because they could use it
+    /// [refuses](reference/security.md#who-may-write-definitions) a file that users other than root can change, because they could use it
     /// to become root. `any` turns this check off.
     "definition_writers" new:
         Words(&["root", "any"], "write root to refuse definitions that other users can change, or any to accept them");
@@ -243,13 +243,13 @@ rows! { Cluster {
     /// setting, Belay treats all VMs as new: it adopts those that are running, and starts the others unless they have
     /// `autostart="0"`.
     "disabled": Switch(Same);
-    /// What happens to [an edit of a VM](definitions.md#edit-a-vm) with `virsh`, virt-manager or Cockpit. `adopt`: it becomes
+    /// What happens to [an edit of a VM](guide/vms.md#edit-a-vm) with `virsh`, virt-manager or Cockpit. `adopt`: it becomes
     /// the cluster's next version of the definition. `ask`: an alarm asks you to adopt or revert it. `belay init` sets `adopt`.
     "libvirt_edits" new inherited: Words(&["ask", "adopt"], "write adopt to let edits in libvirt take effect, or ask") => libvirt_edits;
     /// The default `migration_uri` for all VMs. `belay init` sets it to `qemu+tls://%s/system`.
     "migration_uri" new inherited: Text;
     /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
-    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](placement.md#huge-pages) a strict limit.
+    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](reference/placement-rules.md#huge-pages) a strict limit.
     // It is not in `placement`, because scripts append that element to the file of `belay init`, and a second one is ignored.
     "reserve_percent" new inherited: Number(0, 90) => reserve_percent;
 } other fields {
@@ -282,31 +282,31 @@ rows! { Placement {
     /// The maximum number of vCPUs per CPU of a host. Without it, vCPUs are not limited, and only affect which host is the
     /// least loaded.
     "cpu_ratio" new: Number(1, 1000) => cpu_ratio;
-    /// The maximum number of VMs that a host [starts in parallel](placement.md#start-order-and-parallel-starts). Even with a
+    /// The maximum number of VMs that a host [starts in parallel](guide/placement.md#start-order). Even with a
     /// higher value, a host runs at most 32 starts at once.
     "max_starts" new: AT_ONCE => max_starts = 8;
     /// The maximum number of parallel migrations from and to one host.
     "max_migrations" new: AT_ONCE => max_migrations = 2;
     /// The total bandwidth of all migrations from or to one host, in MiB/s. Without it, Belay limits migrations only if they
-    /// [share a port with corosync's only link](migrations.md#migration-network-and-bandwidth).
+    /// [share a port with corosync's only link](how-to/networks.md#migration-network-and-bandwidth).
     "migration_bandwidth" new: Number(1, 1_000_000) => migration_bandwidth;
-    /// Whether Belay migrates VMs automatically to [balance the load](placement.md#load-balancing).
+    /// Whether Belay migrates VMs automatically to [balance the load](guide/placement.md#load-balancing).
     "balance" new: Words(&["off", "auto"], "write auto to let Belay even out the load, or off") => balance;
     /// What happens to the VMs of a host that shuts down or reboots. `migrate`: they are live-migrated, and a VM that cannot
     /// migrate is shut down and starts on another host. `stop`: they are shut down and start on other hosts. `return`: they are
     /// shut down, and start on the same host after its reboot.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;
-    /// How long VMs may take to leave a host that is [shutting down](reboots.md). Belay cancels a slow migration early enough
+    /// How long VMs may take to leave a host that is [shutting down](reference/shutdowns.md#what-happens-to-vms-when-a-host-shuts-down). Belay cancels a slow migration early enough
     /// to shut the guest down instead. Unless you set it, it is extended to at most 28 minutes while migrations make progress.
     /// The same timeout applies to the drain of [a faulty host before it is
-    /// fenced](fencing.md#fencing-a-host-that-still-responds).
+    /// fenced](reference/fencing.md#fencing-a-host-that-still-responds).
     "shutdown_timeout" new: Duration => shutdown_timeout = Span::seconds(300);
     /// How long a VM with `on_shutdown="return"` waits for its host before it starts on another one.
     "return_timeout" new: Duration => return_timeout = Span::seconds(600);
-    /// What happens to the VMs of an [unhealthy host](host-health.md). `migrate`: if the problem is serious, they migrate to a
+    /// What happens to the VMs of an [unhealthy host](reference/host-health.md). `migrate`: if the problem is serious, they migrate to a
     /// healthier host. `alarm`: they stay, and Belay only raises the alarm.
     "health" new: Words(&["migrate", "alarm"], "write migrate to move VMs off an unhealthy host, or alarm to leave them") => health;
-    /// The gateways that the [network checks](host-health.md#network-checks) probe in guest networks through which the hosts
+    /// The gateways that the [network checks](reference/host-health.md#network-checks) probe in guest networks through which the hosts
     /// have no route. An example is `gateways="br0=192.0.2.1 lan.20=198.51.100.1"`. Each name is that of a bridge or a libvirt
     /// network. If the VMs' definitions name a VLAN, append it after a dot.
     "gateways" new: Text;
@@ -316,7 +316,7 @@ rows! { Affinity {
     /// The rule's name. It must be unique.
     "name" required new: Name;
     /// The names of two or more VMs, separated by spaces or commas. See [Affinity and anti-affinity
-    /// rules](placement.md#affinity-and-anti-affinity-rules).
+    /// rules](guide/placement.md#affinity-and-anti-affinity-rules).
     "vms" required new: Name;
     /// Makes the rule mandatory, so that a VM stays down rather than violate it. Otherwise the rule is only a preference.
     "required" new: Switch(Same) => required;
@@ -327,11 +327,11 @@ rows! { Policy {
     /// The exact name of the libvirt domain, such as `name="Home Assistant"`. Belay does not manage a VM whose name libvirt
     /// would not accept.
     "name": Text;
-    /// The [failover domain](placement.md#failover-domains) with the hosts that the VM prefers or is restricted to.
+    /// The [failover domain](guide/placement.md#failover-domains) with the hosts that the VM prefers or is restricted to.
     "domain": Text;
     /// Whether Belay starts the VM when it is added to the configuration. With 0, the VM is disabled at first.
     "autostart": Switch(OffIfNo) => autostart = true;
-    /// Whether the VM needs [a host to itself](placement.md#capacity-and-overcommit). Besides the values of a switch,
+    /// Whether the VM needs [a host to itself](reference/placement-rules.md#what-takes-up-capacity). Besides the values of a switch,
     /// it takes a number as a priority, where 1 (or `yes`) is the highest. Belay may stop an exclusive VM to free its
     /// host for one with a lower number.
     "exclusive": Switch(Integer);
@@ -341,7 +341,7 @@ rows! { Policy {
     "recovery": RECOVERY => recovery;
     /// Keeps Belay from killing the VM if it does not shut down within its `stop` timeout, or if it hangs.
     "no_kill": Switch(Same) => no_kill;
-    /// The VM's position in the [start order](placement.md#start-order-and-parallel-starts) on its host. Lower numbers start
+    /// The VM's position in the [start order](guide/placement.md#start-order) on its host. Lower numbers start
     /// first.
     "priority" new: COUNT => priority;
     /// What happens when the guest powers itself off. `recover`: Belay recovers the VM as after a crash, which by default
@@ -364,12 +364,12 @@ rows! { Policy {
     "depend": Text;
     /// Whether the VM stops when the VM or service in `depend` is down. `hard`: it stops if that dependency has no host any
     /// more, but not while the dependency restarts or moves. `soft`: it keeps running. [In both
-    /// modes](services.md#vms-that-depend-on-a-service), it is shut down before a service that you disable or stop.
+    /// modes](reference/resources.md#vms-that-depend-on-a-service), it is shut down before a service that you disable or stop.
     "depend_mode": OldWords(
         &["hard", "soft"],
         "write hard to stop the VM when its dependency has no host any more, or soft to keep it running",
     ) => depend_mode;
-    /// The [systemd units](host-health.md#systemd-units-that-a-vm-requires) that must be active on a host before the VM starts
+    /// The [systemd units](reference/host-health.md#systemd-units-that-a-vm-requires) that must be active on a host before the VM starts
     /// there. An example is `requires_units="dlm srv-vms.mount"`.
     "requires_units" new: Text;
     /// The memory that placement reserves for the VM. The default is the maximum in its definition. The guest's memory does not
@@ -388,7 +388,7 @@ rows! { Vm {
     /// Has no effect, because Belay always uses libvirt.
     "use_virsh": Text;
     /// The file with the VM's definition (domain XML). Without `xmlfile` and `path`, the cluster [stores the
-    /// definition](definitions.md) itself.
+    /// definition](guide/vms.md#edit-a-vm) itself.
     "xmlfile": Text;
     /// The directories in which Belay looks for the VM's definition, separated by colons. The file must be named `NAME` or
     /// `NAME.xml`.
@@ -396,18 +396,18 @@ rows! { Vm {
     /// Keeps the VM defined in libvirt on all hosts, with autostart off. Otherwise it is defined only on the host that ran it
     /// last. It has no effect with `path` or `xmlfile`.
     "define" new: Switch(Same) => define;
-    /// Lets Belay [fence the VM's host](fencing.md#fencing-a-host-that-still-responds) to recover this VM, even if that kills
+    /// Lets Belay [fence the VM's host](reference/fencing.md#fencing-a-host-that-still-responds) to recover this VM, even if that kills
     /// other VMs. This applies only if nothing but fencing can recover the VM, and Belay still tries to move the other VMs away
     /// first.
     "self_fence" new: Switch(Same) => self_fence;
     /// Whether the guest keeps running during a migration (`live`), or is paused for all of it (`pause`).
     "migrate": OldWords(&["live", "pause"], "write live or pause") => migrate;
-    /// The longest [downtime](migrations.md#busy-guests) that Belay allows a busy guest at the end of a live migration. With 0,
+    /// The longest [downtime](reference/migrations.md#busy-guests) that Belay allows a busy guest at the end of a live migration. With 0,
     /// the limit stays at QEMU's default of 0.3 s.
     "max_pause" new: Duration => max_pause = Span::seconds(5);
-    /// Whether Belay may migrate the VM to [balance the load](placement.md#load-balancing).
+    /// Whether Belay may migrate the VM to [balance the load](guide/placement.md#load-balancing).
     "balance" new: Switch(Same) => balance = true;
-    /// Whether Belay migrates the VM only to hosts that have [all CPU features](migrations.md#hosts-with-different-cpus) with
+    /// Whether Belay migrates the VM only to hosts that have [all CPU features](how-to/unequal-hardware.md#hosts-with-different-cpus) with
     /// which its guest started. With 0, a guest with `host-passthrough` can crash after a migration.
     "compare_cpu" new: Switch(Same) => compare_cpu = true;
     /// Alternative addresses of the hosts for migrations of this VM. Write `member:target` pairs, separated by commas, where
@@ -420,12 +420,12 @@ rows! { Vm {
     /// The libvirt URI of the target host of a migration. `%s` stands for that host's `address` or name. The default is the
     /// `migration_uri` of `rm`, or else `qemu+ssh://%s/system`.
     "migration_uri": Text;
-    /// What Belay does when [the VM hangs](guest-health.md). `alarm`: raise an alarm. `restart`: also restart the VM. `ignore`:
+    /// What Belay does when [the VM hangs](reference/guest-health.md). `alarm`: raise an alarm. `restart`: also restart the VM. `ignore`:
     /// do not check for hangs.
     "guest_hang" new: Words(&["alarm", "restart", "ignore"], "write alarm, restart or ignore") => guest_hang;
     /// How long the guest may show no sign of life before it is considered hung. The range is 10 seconds to one day.
     "hang_timeout" new: Duration => hang_timeout = Span::seconds(120);
-    /// A shell command that the VM's host runs as a [custom health check](guest-health.md#custom-health-checks). A failure is
+    /// A shell command that the VM's host runs as a [custom health check](reference/guest-health.md#custom-health-checks). A failure is
     /// treated as a hang, so `guest_hang` decides what follows.
     "status_program": Text;
     /// A reference to an entry in `resources`, which Belay does not support for VMs. It does not manage a VM that has `ref`
@@ -438,7 +438,7 @@ rows! { const ACTION {
     /// its health checks.
     "name" required: Name;
     /// The timeout of the action, which Belay always enforces. The defaults shown here are those of a VM. Resources have [their
-    /// own](settings.md#time-limits-of-resources).
+    /// own](reference/settings.md#time-limits-of-resources).
     "timeout": Duration;
     /// The interval between the health checks of a resource. 0 disables them.
     "interval": Duration;

@@ -11,7 +11,7 @@ rows! { const SERVICE {
     "name" required: Name;
     /// The name of a `service` in `resources`, from which all other attributes are taken.
     "ref": Text;
-    /// The [failover domain](placement.md#failover-domains) with the hosts that the service prefers or is restricted to.
+    /// The [failover domain](guide/placement.md#failover-domains) with the hosts that the service prefers or is restricted to.
     "domain": Text;
     /// Whether Belay starts the service when it is added to the configuration. The default is 1.
     "autostart": Switch(OffIfNo);
@@ -39,7 +39,7 @@ rows! { const SERVICE {
         &["hard", "soft"],
         "write hard to stop the service when its dependency has no host any more, or soft to keep it running",
     );
-    /// The [systemd units](host-health.md#systemd-units-that-a-vm-requires) that must be active on a host before the service
+    /// The [systemd units](reference/host-health.md#systemd-units-that-a-vm-requires) that must be active on a host before the service
     /// starts there.
     "requires_units" new: Text;
     /// The memory that placement reserves for the service.
@@ -55,10 +55,10 @@ rows! { const RESOURCE {
     /// The name or address of an element of the same type in `resources`, from which all other attributes are taken. Only
     /// attributes that begin with `__` may also be set beside `ref`.
     "ref": Text;
-    /// Lets Belay fence the host after [a failed stop](services.md#when-a-stop-fails) of the service, even if that kills VMs
+    /// Lets Belay fence the host after [a failed stop](reference/resources.md#when-a-stop-fails) of the service, even if that kills VMs
     /// that cannot leave.
     "self_fence": Switch(Same);
-    /// Keeps a failure of this resource from [restarting the whole service](services.md#restart-a-single-resource). With 1,
+    /// Keeps a failure of this resource from [restarting the whole service](reference/resources.md#restart-a-single-resource). With 1,
     /// only this resource and those nested in it (its subtree) restart. With 2, they are also non-critical, so the service may
     /// keep running without them.
     "__independent_subtree": Text;

@@ -104,7 +104,11 @@ struct Example {
 
 fn examples_of_manual() -> Result<Vec<Example>> {
     let mut examples = Vec::new();
-    for entry in fs::read_dir(lab::repository().join("docs"))? {
+    let mut entries = Vec::new();
+    for folder in ["guide", "how-to", "reference"] {
+        entries.extend(fs::read_dir(lab::repository().join("docs").join(folder))?);
+    }
+    for entry in entries {
         let path = entry?.path();
         if path.extension().is_none_or(|extension| extension != "md") {
             continue;

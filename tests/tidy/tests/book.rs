@@ -20,7 +20,8 @@ fn the_book_lists_every_page_once_and_its_links_stay_in_it() {
         if listed != 1 && page.path != "docs/SUMMARY.md" {
             broken.push(format!("docs/SUMMARY.md lists {} {listed} times", page.path));
         }
-        let leaves = |line: &str| line.contains("](../") || line.contains("developers/");
+        let above_book = format!("]({}", "../".repeat(page.path.matches('/').count()));
+        let leaves = |line: &str| line.contains(&above_book) || line.contains("developers/");
         broken.extend(page.lines().filter(|(_, line)| leaves(line)).map(|(number, _)| {
             format!("{}:{number}: the book does not contain that file; give the fact in place", page.path)
         }));
@@ -47,16 +48,19 @@ fn a_promise_that_nothing_runs_twice_links_to_its_conditions() {
             }
         }
     }
-    refuse("these paragraphs link to docs/split-brain.md", &broken);
+    refuse("these paragraphs link to docs/reference/split-brain.md", &broken);
 }
 
 #[test]
 fn old_commands_older_versions_tests_and_times_stay_on_their_pages() {
-    let homes: [(&[&str], &[&str]); 4] = [
-        (&["clustat", "clusvcadm", "ccs_tool", "cman_tool"], &["old-commands.md", "upgrades.md"]),
-        (&["0.1.0", "Belay 0.", "ersion 0."], &["upgrades.md", "old-commands.md"]),
+    let homes: [(&[&str], &[&str]); 7] = [
+        (&["clustat", "clusvcadm", "ccs_tool", "cman_tool"], &["from-cluster-suite.md"]),
+        (&["0.1.0", "Belay 0.", "ersion 0."], &["UPGRADING.md", "from-cluster-suite.md"]),
         (&["not tested", "No test", "no test"], &["tested.md"]),
-        (&[" 2.2 s", " 2.6 s", " 5.1 s"], &["timing.md"]),
+        (&[" 2.2 s", " 2.6 s", " 5.1 s"], &["timeouts.md"]),
+        (&["`daemon_grace` (", "`quorum_grace` (", "`silent_grace` ("], &["failures.md"]),
+        (&["`stop` timeout (", "host joins or leaves, or"], &["vms.md"]),
+        (&["`shutdown_timeout` ("], &["shutdowns.md"]),
     ];
     let mut broken = Vec::new();
     for page in written_pages() {
@@ -68,19 +72,18 @@ fn old_commands_older_versions_tests_and_times_stay_on_their_pages() {
     refuse("each of these subjects has one page", &broken);
 }
 
-/// Administrators search the guide for the words of a message, so a reworded message must be reworded there too.
+/// Administrators search the manual for the words of a message, so a reworded message must be reworded there too.
 #[test]
-fn the_messages_in_the_troubleshooting_guide_are_those_of_the_programs() {
+fn the_messages_in_the_manual_are_those_of_the_programs() {
     let files = files();
-    let guide = &files.iter().find(|file| file.path == "docs/troubleshooting.md").unwrap().text;
-    let (_, tables) = guide.split_once("\n## Messages\n").unwrap();
-    let quoted: Vec<&str> = tables.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
+    let page = &files.iter().find(|file| file.path == "docs/reference/messages.md").unwrap().text;
+    let quoted: Vec<&str> = page.lines().filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     assert!(!quoted.is_empty(), "no messages found: this test looks in the wrong place");
     let sources = files.iter().filter(|file| file.is(".rs") && !file.is_test());
     let lines: Vec<&str> = sources.flat_map(code).map(|(_, line)| line).collect();
     let is_unknown = |words: &&str| !lines.iter().any(|line| line.contains(*words));
     let broken: Vec<String> = quoted.into_iter().filter(is_unknown).map(str::to_owned).collect();
-    refuse("docs/troubleshooting.md quotes only messages that the source has", &broken);
+    refuse("docs/reference/messages.md quotes only messages that the source has", &broken);
 }
 
 #[test]

@@ -57,13 +57,21 @@ fn pages_that_other_files_name_exist() {
                 let (path, anchor) = name.split_once('#').unwrap_or((name, ""));
                 let there = root().join(path);
                 let is_page = there.extension().is_some_and(|ending| ending == "md");
-                if is_page && !(there.exists() && (anchor.is_empty() || has_heading(&there, anchor))) {
+                if is_page
+                    && !is_stored(&file.path, path)
+                    && !(there.exists() && (anchor.is_empty() || has_heading(&there, anchor)))
+                {
                     broken.push(format!("{}:{number}: {name}", file.path));
                 }
             }
         }
     }
     refuse("a page that a file names exists", &broken);
+}
+
+/// Whether a file names a page in a text that becomes part of the replicated state, and so keeps the page's former path.
+fn is_stored(file: &str, page: &str) -> bool {
+    file == "daemon/src/host/watchdog.rs" && page.strip_prefix("docs/") == Some("watchdog.md")
 }
 
 /// A reader has only the repository.
@@ -144,7 +152,7 @@ fn tests_that_documents_name_exist() {
 fn the_ids_of_messages_are_documented() {
     let files = files();
     let text = |path: &str| files.iter().find(|file| file.path == path).unwrap().text.clone();
-    let documented = text("docs/journal.md");
+    let documented = text("docs/reference/journal.md");
     let explained = text("systemd/catalog/belay.catalog");
     let code = text("daemon/src/shell/journal.rs");
     let ids: Vec<&str> =
@@ -152,7 +160,7 @@ fn the_ids_of_messages_are_documented() {
     assert!(!ids.is_empty(), "no ids found: this test looks in the wrong place");
     let known = |id: &str| documented.contains(id) && explained.contains(&format!("-- {id}\nSubject: "));
     let broken: Vec<String> = ids.iter().filter(|id| !known(id)).map(|id| (*id).to_owned()).collect();
-    refuse("docs/journal.md and systemd/catalog/belay.catalog have every MESSAGE_ID", &broken);
+    refuse("docs/reference/journal.md and systemd/catalog/belay.catalog have every MESSAGE_ID", &broken);
 }
 
 /// `make install` links these names to `belay`.
@@ -165,10 +173,10 @@ fn each_old_command_is_known_to_belay_and_documented() {
     let names = list.lines().next().unwrap().split_whitespace();
     let code = text("cli/src/old/mod.rs");
     let known = |name: &&str| {
-        code.contains(&format!("\"{name}\"")) && text("docs/old-commands.md").contains(&format!("`{name}"))
+        code.contains(&format!("\"{name}\"")) && text("docs/how-to/from-cluster-suite.md").contains(&format!("`{name}"))
     };
     let broken: Vec<String> = names.filter(|name| !known(name)).map(str::to_owned).collect();
-    refuse("docs/old-commands.md and the program know every name in OLD_NAMES", &broken);
+    refuse("docs/how-to/from-cluster-suite.md and the program know every name in OLD_NAMES", &broken);
 }
 
 #[test]

@@ -26,11 +26,11 @@ pub(super) fn unit<'a>(cib: Cib<'a>, resource: Element<'a>) -> Option<Unit> {
     let parameters = cib.parameters(resource);
     let enable = |name: &str, more: &str| (name.to_owned(), format!("run systemctl enable {name}{more}"));
     let (name, step) = match (cib.attribute(resource, "class"), cib.agent(resource)) {
-        ("ocf", "drbd") => enable("drbd", ", and replace the handler crm-fence-peer (docs/storage-service.md#drbd)"),
+        ("ocf", "drbd") => enable("drbd", ", and replace the handler crm-fence-peer (docs/how-to/drbd.md#drbd)"),
         _ if switch(&cib.meta_attributes(resource), "globally-unique") == Some(true) => return None,
         ("systemd" | "service" | "lsb", name) if !name.contains(['/', ' ']) => enable(name, ""),
         ("ocf", "controld") => {
-            enable("dlm", ", and name dlm-fence in dlm.conf (docs/storage.md#gfs2-and-shared-volume-groups)")
+            enable("dlm", ", and name dlm-fence in dlm.conf (docs/how-to/san.md#gfs2-and-shared-volume-groups)")
         }
         ("ocf", "lvmlockd") => enable("lvmlockd", ""),
         ("ocf", "LVM-activate") if parameters.get("activation_mode") == Some(&"shared") => {
@@ -61,7 +61,7 @@ pub(super) fn step<'a>(cib: Cib<'a>, resource: Element<'a>, hosts: &[&str]) -> O
             || "Belay watches only the links below the networks of guests and the addresses of services".to_owned(),
             |it| format!("If the hosts do not route through {it}, write <placement gateways=\"BRIDGE={it}\"/>"),
         );
-        return Some(format!("{name} becomes host health (docs/host-health.md). {advice}"));
+        return Some(format!("{name} becomes host health (docs/reference/host-health.md). {advice}"));
     }
     let Unit { name: unit, step } = unit(cib, resource)?;
     if hosts.is_empty() || cib.is_stopped(resource) {

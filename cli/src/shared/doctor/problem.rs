@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_documentation_explains_every_subject() {
-        let page = include_str!("../../../../docs/doctor.md");
+        let page = include_str!("../../../../docs/reference/doctor.md");
         let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split(" |").next());
         let explained: Vec<&str> = rows.flat_map(|subjects| subjects.split(", ")).collect();
         let subjects = SUBJECTS.iter().map(|(_, subject)| *subject).chain([NEEDS_OF_SERVICES, RISKS_OF_SERVICES]);

@@ -74,7 +74,7 @@ fn cells(row: &KnownAgent) -> String {
         KeyOrPlug => "`key`, else `plug`",
     };
     let effect = match effect {
-        _ if unconfirmed => "[proves nothing](fence-devices.md#agents-that-prove-nothing)",
+        _ if unconfirmed => "[proves nothing](fencing.md#agents-that-prove-nothing)",
         FenceEffect::Power => "cuts the power",
         CutsOff => "cuts off the storage",
         Dumps => "[waits for a dump](#dump-first-then-power)",
@@ -112,5 +112,5 @@ fn the_generated_page_of_fence_agents_has_each_row() {
     lines.push((vec!["any other".to_owned()], cells(&USUAL)));
     let table: Vec<String> = lines.iter().map(|(names, cells)| format!("| {} | {cells} |", names.join(", "))).collect();
     let page = include_str!("page.md.in").replace("@AGENTS@", &table.join("\n").replace("  ", " "));
-    belay_tidy::generated_page("docs/fence-agents.md", &page);
+    belay_tidy::generated_page("docs/reference/fence-agents.md", &page);
 }

@@ -94,7 +94,7 @@
 //! split brain. While both hosts are members, a term needs both votes and an entry both acknowledgements. After a
 //! partition, each host may open terms and commit entries by itself. If one of them has proof of the other one's end
 //! when they meet again, its state wins, whatever the terms are. What the losing host committed alone is lost, even if
-//! a client got an answer (`docs/two-hosts.md`).
+//! a client got an answer (`docs/how-to/two-hosts.md`).
 //!
 //! # The tie-breaker (`claim`)
 //!

@@ -87,7 +87,7 @@ impl Site {
 
     fn write_files(&self) -> Result<()> {
         let folder = self.folder.path();
-        let page = fs::read_to_string(lab::repository().join("docs/automation.md"))?;
+        let page = fs::read_to_string(lab::repository().join("docs/how-to/ansible.md"))?;
         for name in ["site.yml", "inventory.yml"] {
             let (_, rest) = page.split_once(&format!("# {name}\n")).context(name)?;
             put(folder, name, &rest.split("```").next().unwrap_or_default().replace("192.0.2", disk::NETWORK))?;

@@ -11,7 +11,7 @@ const CHAIN: &str = "/srv/vm/backup/web1/current";
 
 /// The script for the night, and the commands that restore, with the lab's paths.
 fn recipe() -> Result<[String; 2]> {
-    let page = fs::read_to_string(lab::repository().join("docs/snapshots.md"))?;
+    let page = fs::read_to_string(lab::repository().join("docs/how-to/vm-disks.md"))?;
     let page = page.replace("/backup/", "/srv/vm/backup/").replace("/vms/", "/srv/vm/");
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| Some(rest.split_once("```")?.0.to_owned()));
     Vec::from_iter(blocks).try_into().ok().context("the page has no two scripts")

@@ -119,7 +119,7 @@ attach_encrypted() {
 /// The commands that change something, but are in no line, with the reason.
 #[rustfmt::skip]
 pub(super) const NOT_PLAYED: &[(&str, &str)] = &[
-    ("they differ on purpose, as docs/definitions.md says", "autostart create destroy domrename shutdown start undefine"),
+    ("they differ on purpose, as docs/reference/definitions.md says", "autostart create destroy domrename shutdown start undefine"),
     ("other suites play them", "migrate migrate-compcache migrate-postcopy managedsave reboot reset restore save"),
     ("they change a saved state, which only libvirt on that host uses",
         "managedsave-define managedsave-edit managedsave-remove save-image-define save-image-edit"),

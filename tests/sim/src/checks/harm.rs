@@ -3,7 +3,7 @@
 //!
 //! The check runs when the cluster decides to fence a member, for example because its storage hangs or a stop has
 //! failed. Whether a guest works is taken from the simulated world, not from what the engine believes. The exceptions
-//! are those in `docs/fencing.md`, and changes so recent that Belay could not know of them.
+//! are those in `docs/reference/fencing.md`, and changes so recent that Belay could not know of them.
 
 use super::placement::violated_rule;
 use crate::shape::service_of;

@@ -1,4 +1,4 @@
-# /usr/share/doc/belay/docs/automation.md explains these.
+# /usr/share/doc/belay/docs/how-to/ansible.md explains these.
 belay_group: belay
 belay_cluster: "{{ belay_group }}"
 belay_packages: []

@@ -1,4 +1,4 @@
-//! Two rooms with two hosts each, set up as `docs/two-rooms.md` says.
+//! Two rooms with two hosts each, set up as `docs/how-to/two-rooms.md` says.
 
 use super::{add_watchdog, is_armed, take_over_corosync};
 use crate::witness::{PATIENCE, settled};
@@ -23,7 +23,7 @@ pub(super) fn page(cluster: &Cluster) -> Result<()> {
     let first = cluster.host("node1")?;
     take_over_corosync(cluster)?;
     cluster.vms().iter().for_each(|vm| cluster.watch.migrating(vm));
-    let page = std::fs::read_to_string(lab::repository().join("docs/two-rooms.md"))?;
+    let page = std::fs::read_to_string(lab::repository().join("docs/how-to/two-rooms.md"))?;
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let mut said = String::new();
     for command in blocks.flat_map(str::lines) {

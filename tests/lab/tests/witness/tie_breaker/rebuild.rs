@@ -1,4 +1,5 @@
-//! Half of the hosts and the tie-breaker are lost for good. The others are rebuilt as `docs/total-loss.md` describes.
+//! Half of the hosts and the tie-breaker are lost for good. The others are rebuilt as
+//! `docs/how-to/disaster-recovery.md` describes.
 
 use super::{TAKE_OVER, hosts, tie_breaker_id};
 use crate::witness::{PATIENCE, refuses, settled, shows};
