@@ -74,6 +74,27 @@ fn is_stored(file: &str, page: &str) -> bool {
     file == "daemon/src/host/watchdog.rs" && page.strip_prefix("docs/") == Some("watchdog.md")
 }
 
+/// An installation has a short page at each former path, which lists the anchors of the pages in its row.
+#[test]
+fn the_links_of_earlier_releases_have_a_row_in_the_table_of_moved_pages() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
+    let (table, links) = (read("packaging/moved-pages"), read("tests/release/links.txt"));
+    let rows = table.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '));
+    let rows: Vec<(&str, &str)> = rows.collect();
+    let manual = root().join("docs");
+    let present = rows.iter().flat_map(|(_, pages)| pages.split_whitespace());
+    let mut broken: Vec<String> = present.filter(|page| !manual.join(page).exists()).map(str::to_owned).collect();
+    for link in links.lines().filter(|line| !line.starts_with('#')) {
+        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let row = rows.iter().filter(|(former, _)| *former == page);
+        let mut pages = row.flat_map(|(_, pages)| pages.split_whitespace());
+        if !pages.any(|page| anchor.is_empty() || has_heading(&manual.join(page), anchor)) {
+            broken.push(link.to_owned());
+        }
+    }
+    refuse("packaging/moved-pages leads from each released link to a page that has its anchor", &broken);
+}
+
 /// A reader has only the repository.
 #[test]
 fn comments_cite_only_documents_of_the_repository() {
