@@ -87,10 +87,11 @@ fn the_messages_in_the_manual_are_those_of_the_programs() {
 }
 
 #[test]
-fn the_changelog_begins_with_what_to_do_before_an_upgrade() {
+fn the_changelog_begins_with_what_changes_for_administrators() {
     let changelog = files().into_iter().find(|file| file.path == "CHANGELOG.md").unwrap().text;
     let newest = changelog.lines().skip_while(|line| !line.starts_with("## "));
-    assert_eq!(newest.filter(|line| !line.is_empty()).nth(1), Some("### Before you upgrade"));
+    let headings: Vec<&str> = newest.filter(|line| line.starts_with("### ")).take(2).collect();
+    assert_eq!(headings, ["### What changes for administrators", "### Before you upgrade"]);
 }
 
 #[test]
