@@ -1,5 +1,5 @@
 //! Generates the manual's reference pages from the command-line definitions, and tests that the program accepts every
-//! command that the other pages show.
+//! command and option that the other pages show.
 
 #[cfg(test)]
 mod alarms;
@@ -128,6 +128,29 @@ mod tests {
         }
         broken.extend(wrong(&mut belay, &all_commands()).into_iter().map(|found| format!("--help: {found}")));
         assert!(broken.is_empty(), "{}", broken.join("\n"));
+    }
+
+    /// The long options of a command and of all its subcommands, with their dashes.
+    fn long_options(command: &Command) -> Vec<String> {
+        let own = command.get_arguments().filter_map(clap::Arg::get_long).map(|name| format!("--{name}"));
+        own.chain(command.get_subcommands().flat_map(long_options)).collect()
+    }
+
+    #[test]
+    fn each_option_that_a_page_names_exists() {
+        let mut known = Vec::new();
+        for mut program in [belay::command_line(), <belayd::settings::Settings as clap::CommandFactory>::command()] {
+            // This adds `--help` and `--version`.
+            program.build();
+            known.extend(long_options(&program));
+        }
+        known.extend(belay_tidy::names::foreign().into_iter().map(str::to_owned));
+        let mut broken = Vec::new();
+        for page in belay_tidy::names::pages() {
+            let unknown = belay_tidy::names::options(&page.text).into_iter().filter(|option| !known.contains(option));
+            broken.extend(unknown.map(|option| format!("{}: {option}", page.path)));
+        }
+        belay_tidy::refuse("a page names only options that exist, or that tests/tidy/foreign-names.txt lists", &broken);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Tests the rules of `ARCHITECTURE.md` and `CONTRIBUTING.md` that a program can check. Each failure lists all places
 //! that break a rule, with file and line.
 
+pub mod names;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
