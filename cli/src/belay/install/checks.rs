@@ -129,7 +129,7 @@ fn require_program(program: &Path) -> Result<(), Failure> {
     };
     Err(Failure::of(format!(
         "{} {problem}. Build all four programs together, and run the belay that is beside them:\n  \
-         cargo install --locked --git URL belayd belay-cli belay-agent-libvirt belay-agent-resources\n  \
+         cargo install --locked --git URL --rev COMMIT belayd belay-cli belay-agent-libvirt belay-agent-resources\n  \
          sudo ~/.cargo/bin/belay install",
         program.display()
     )))
