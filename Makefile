@@ -14,7 +14,7 @@ CONSOLE_SCRIPT := console/dist/belay.js
 WORKSPACE := --workspace
 LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
-.PHONY: help demo check test test-all lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions debian-testing machines slow-tests silence record-release \
+.PHONY: help demo check test test-all lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions debian-testing machines slow-tests endure silence record-release \
     bench bench-hosts bench-peers pages book console build install deb rpm clean
 
 help:
@@ -125,6 +125,14 @@ slow-tests: ## the scenes of the lab that mostly wait, and those that test the l
 	$(LAB) --ignored slow_disks/
 	$(LAB) --ignored slow_reboot/
 	$(LAB) --ignored slow_witness/
+endure: ## random operations and faults on real hosts, audited after each round (SETUP=hosts MINUTES=60; CI does not run it)
+## SETUP: hosts, pair or ceph. SEED=5: these rounds instead of new ones. FROM=17 ROUNDS=1: only that one. UPGRADE=1: begin with the last release
+	@packaging/install-prerequisites storage
+	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
+	tests/lab/system trixie
+	$(if $(filter 1,$(UPGRADE)),tests/release/build packages $(lastword $(RELEASES)))
+	BELAY_ENDURE_SEED=$(or $(SEED),$$(date +%s)) $(foreach name,SETUP MINUTES FROM ROUNDS UPGRADE,BELAY_ENDURE_$(name)=$($(name))) \
+	    $(LAB) --ignored endure/
 silence: MINUTES ?= 122
 silence: ## how long a healthy Linux guest gives no sign of life, in target/silence/report.txt (MINUTES=122; CI does not run it)
 	@packaging/install-prerequisites test

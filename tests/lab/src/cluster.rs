@@ -89,6 +89,14 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// A cluster that the test sets up itself, with the commands of Belay, and that will have these VMs.
+    ///
+    /// # Errors
+    /// When the watch cannot be started.
+    pub fn of(lab: Lab, vms: &[&str]) -> Result<Self> {
+        Ok(Self { watch: Watch::start(&lab)?, lab, vms: vms.iter().map(|vm| (*vm).to_owned()).collect() })
+    }
+
     /// Changes the configuration with `sed` on a host, and waits until corosync has it too.
     ///
     /// # Errors

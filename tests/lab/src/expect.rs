@@ -121,7 +121,10 @@ pub(crate) fn watch(lab: &Lab) {
 }
 
 /// Accepts all that has happened so far, except for alarms. A suite calls it when its cluster is ready.
-pub(crate) fn begin() -> Result<()> {
+///
+/// # Errors
+/// When the lab is closed.
+pub fn begin() -> Result<()> {
     let Some((thread, hosts)) = lab() else { return Ok(()) };
     let (now, _) = look(&thread, &hosts, BTreeSet::new())?;
     WATCHED.with_borrow_mut(|watched| {

@@ -11,6 +11,7 @@ mod console;
 mod dead_bmc;
 mod definitions;
 mod disks;
+mod endure;
 mod fencing;
 mod from_git;
 mod hangs;
@@ -44,6 +45,7 @@ fn main() -> ExitCode {
     // `make test` begins the suites in this order, so the long ones come first.
     let suites = [
         twins::tests(),
+        endure::tests(),
         fencing::tests(),
         planned::tests(),
         disks::tests(),

@@ -244,9 +244,16 @@ pub(crate) fn on_this_system(names: &[&str]) -> Result<Session> {
 
 /// The same hosts while they are still off.
 pub(crate) fn unconfigured(names: &[&str]) -> Result<Lab> {
-    let lab = with_packages(Lab::create_hosts(names)?)?;
+    let lab = unconfigured_with("debug", names)?;
+    lab.add_guest(Guest::new("web1"), 1).map(|()| lab)
+}
+
+/// The same with the packages of this build, and without a guest.
+pub(crate) fn unconfigured_with(build: &'static str, names: &[&str]) -> Result<Lab> {
+    let lab = Lab::create_hosts(names)?;
     for host in lab.hosts() {
-        lab.with_disk(&host.name, |root| {
+        lab.with_disk(&host.name, move |root| {
+            install(root, build)?;
             std::fs::remove_file(root.join("etc/corosync/corosync.conf"))?;
             for link in ["multi-user.target.wants/corosync.service", "sockets.target.wants/libvirtd-tcp.socket"] {
                 std::fs::remove_file(root.join("etc/systemd/system").join(link))?;

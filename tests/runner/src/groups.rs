@@ -99,6 +99,7 @@ const ROTATING: &[Group] = &[
     Group { reads_documents: true, ..with_hosts("twins", &["tools", "guest-tools"], &["lab/twins/"]) },
     Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },
     with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
+    with_hosts("endure", &["storage"], &["lab/endure_"]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
     with_hosts("health", &["tools"], &["lab/host_health/", "lab/hangs/", "lab/standstill/", "lab/lab_network/"]),
     with_hosts("services", &["tools"], &["lab/services/", "lab/patch/", "packaging/"]),

@@ -80,7 +80,7 @@ impl fmt::Display for Case {
 }
 
 /// A script that runs a command with the variables and functions of the table.
-fn shell(vm: &str, command: &str) -> String {
+pub(crate) fn shell(vm: &str, command: &str) -> String {
     format!("VM={vm} FILE=/srv/vm/{vm}; set -o pipefail; {FUNCTIONS}\n{command}")
 }
 
@@ -107,6 +107,13 @@ fn single_lines(when: When) -> Vec<Vec<Case>> {
     }
     pairs.extend(SCOPES.into_iter().flat_map(|scope| cases(STORAGE, scope)).map(|case| vec![case]));
     pairs
+}
+
+/// The settings and the changes of storage that a running VM accepts, without those that take its disk back in time.
+pub(crate) fn lines_for_running_vm() -> [Vec<String>; 2] {
+    let commands = |line| SCOPES.into_iter().filter_map(move |scope| command(line, When::Running, scope));
+    [SETTINGS, STORAGE]
+        .map(|lines| lines.iter().filter(|line| !line.1.contains("snapshot-revert")).flat_map(commands).collect())
 }
 
 /// Two different settings and one change of the storage, in an order that depends on the seed.
@@ -140,12 +147,17 @@ fn boot() -> Result<Cluster> {
     Cluster::boot_after(release().unwrap_or("debug"), &hosts, &[], Lab::add_guest_network)
 }
 
-/// Makes the definitions and the images of which all VMs are copies.
 fn prepare(cluster: &Cluster) -> Result<()> {
     cluster.settled(&Vec::from_iter(cluster.lab.hosts()), PATIENCE)?;
-    let (host, template) = (cluster.host("h1")?, Guest::new("template"));
     let adopts = if release().is_none() { r#"libvirt_edits="adopt""# } else { "" };
-    cluster.configure(host, &format!(r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system" {adopts}>|"#))?;
+    cluster
+        .configure(cluster.host("h1")?, &format!(r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system" {adopts}>|"#))?;
+    make_templates(cluster)
+}
+
+/// Makes the definitions and the images of which all VMs are copies.
+pub(crate) fn make_templates(cluster: &Cluster) -> Result<()> {
+    let (host, template) = (cluster.host("h1")?, Guest::new("template"));
     cluster.lab.add_guest(template, 1)?;
     host.must("cd /srv/vm && for name in tools inserted; do xorrisofs -quiet -o $name.iso /etc/hostname; done")?;
     for (chipset, file) in [(Chipset::I440fx, "pc"), (Chipset::Q35, "q35")] {

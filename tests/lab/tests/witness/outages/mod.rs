@@ -13,7 +13,7 @@ use belay_lab::{Host, disk, expect, released, until};
 use libtest_mimic::Trial;
 use std::path::Path;
 
-/// Reads the pipe, and powers the container off when the timeout has passed without a byte, unless the last one was `V`.
+/// Reads the pipe, and makes the given call of `reboot` when the timeout has passed without a byte, unless the last one was `V`.
 const DEVICE: &str = r#"
 import ctypes, os, select, sys
 pipe = os.open("/dev/watchdog", os.O_RDWR)
@@ -22,7 +22,7 @@ while True:
     if select.select([pipe], [], [], int(sys.argv[1]))[0]:
         last = os.read(pipe, 64)[-1:]
     elif last != b"V":
-        ctypes.CDLL(None).reboot(0x4321FEDC)
+        ctypes.CDLL(None).reboot(int(sys.argv[2]))
 "#;
 
 pub(crate) fn tests() -> Vec<Trial> {
@@ -64,14 +64,22 @@ pub(crate) fn tests() -> Vec<Trial> {
 
 /// A pipe accepts any timeout, so `timeout_seconds` must be the one that Belay will set.
 fn boot(build: &'static str, count: usize, timeout_seconds: u32) -> Result<Cluster> {
-    boot_hosts_with(build, count, move |root| add_watchdog(root, timeout_seconds))
+    boot_hosts_with(build, count, move |root| add_watchdog(root, timeout_seconds, Expiry::PowersOff))
 }
 
-fn add_watchdog(root: &Path, timeout_seconds: u32) -> Result<()> {
+/// What a watchdog does to its host, as a command of reboot(2).
+#[derive(Clone, Copy)]
+pub(crate) enum Expiry {
+    PowersOff = 0x4321_fedc,
+    Reboots = 0x0123_4567,
+}
+
+pub(crate) fn add_watchdog(root: &Path, timeout_seconds: u32, expiry: Expiry) -> Result<()> {
     disk::put(root, "etc/watchdog.py", DEVICE)?;
     let unit = format!(
         "[Unit]\nBefore=belayd.service\n[Service]\nExecStartPre=/usr/bin/mkfifo /dev/watchdog\n\
-         ExecStart=/usr/bin/python3 /etc/watchdog.py {timeout_seconds}\nExecStopPost=/bin/rm /dev/watchdog\n"
+         ExecStart=/usr/bin/python3 /etc/watchdog.py {timeout_seconds} {}\nExecStopPost=/bin/rm /dev/watchdog\n",
+        expiry as u32
     );
     disk::put(root, "usr/lib/systemd/system/device.service", &unit)?;
     disk::enable(root, "device.service", "multi-user.target")

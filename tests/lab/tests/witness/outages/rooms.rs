@@ -11,7 +11,9 @@ use std::time::Duration;
 pub(super) fn boot() -> Result<Cluster> {
     let hosts = ["node1", "node2", "node3", "node4"].map(|name| (name, "off"));
     Cluster::boot_after("debug", &hosts, &["db1", "db2"].map(Guest::new), |lab| {
-        hosts.iter().try_for_each(|(name, _)| lab.with_disk(name, |root| add_watchdog(root, 10)))
+        hosts
+            .iter()
+            .try_for_each(|(name, _)| lab.with_disk(name, |root| add_watchdog(root, 10, super::Expiry::PowersOff)))
     })
 }
 

@@ -1,0 +1,168 @@
+//! The audits after a round. They take their facts from the kernel, the guests and the hosts' files, and compare Belay's
+//! status with those.
+
+use super::site::{ADDRESS, Site};
+use anyhow::{Context, Result, ensure};
+use belay_lab::cluster::Cluster;
+use belay_lab::shop::Thing;
+use belay_lab::{Host, until};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// What a round may have cost. Hosts are given by their numbers.
+#[derive(Debug, Default)]
+pub(super) struct Excused {
+    /// When the round began.
+    pub(super) since: Option<Instant>,
+    /// These may have lost their power, and each guest that they had may boot.
+    pub(super) lost_hosts: BTreeSet<usize>,
+    /// These may have rebooted, without a guest.
+    pub(super) rebooted_hosts: BTreeSet<usize>,
+    /// The hosts whose `belayd` may have restarted.
+    pub(super) daemons: BTreeSet<usize>,
+    /// These may boot.
+    pub(super) guests: BTreeSet<String>,
+}
+
+/// The facts before a round.
+pub(super) struct Before {
+    /// Each guest, and how often it had booted.
+    boots: Vec<(String, usize)>,
+    /// The boot id of each host, and the process of its `belayd`.
+    lives: Vec<(String, Option<i32>)>,
+}
+
+impl Before {
+    pub(super) fn take(site: &Site, vms: &[&str]) -> Result<Self> {
+        let boots = vms.iter().map(|vm| Ok(((*vm).to_owned(), site.cluster.lab.boots(vm)?)));
+        Ok(Self { boots: boots.collect::<Result<_>>()?, lives: site.hosts().iter().map(life).collect::<Result<_>>()? })
+    }
+
+    fn vms(&self) -> impl Iterator<Item = &str> {
+        self.boots.iter().map(|(vm, _)| vm.as_str())
+    }
+
+    /// Names the guests and the hosts that have booted since.
+    pub(super) fn losses(&self, site: &Site) -> Result<String> {
+        let now = Self::take(site, &Vec::from_iter(self.vms()))?;
+        let guests = self.boots.iter().zip(&now.boots).filter(|(old, new)| old != new).map(|(old, _)| old.0.as_str());
+        let hosts = site.hosts().iter().filter(|host| self.lives[host.number].0 != now.lives[host.number].0);
+        Ok(format!("boots: [{}]", Vec::from_iter(hosts.map(|host| host.name.as_str()).chain(guests)).join(", ")))
+    }
+}
+
+fn life(host: &Host) -> Result<(String, Option<i32>)> {
+    Ok((host.must("cat /proc/sys/kernel/random/boot_id")?, Cluster::daemon(host)?))
+}
+
+/// Runs all audits. Those that wait for the cluster to recover fail after `patience`.
+pub(super) fn all(site: &Site, before: &Before, excused: &Excused, patience: Duration) -> Result<()> {
+    let recovers = || {
+        guests_write(site, before, patience)?;
+        eventually(patience, || site.hosts().iter().try_for_each(|host| status_is_true(site, before, &status(host)?)))?;
+        eventually(patience, || site.hosts().iter().try_for_each(no_alarm))?;
+        // A VM may have moved back meanwhile.
+        guests_write(site, before, patience)
+    };
+    let recovered = recovers()
+        .with_context(|| site.hosts().iter().find_map(|host| host.must("belay status").ok()).unwrap_or_default());
+    // A second writer explains more than anything that follows from it.
+    data_is_safe(site).and(recovered)?;
+    no_needless_boot(site, before, excused)?;
+    eventually(patience, || same_configuration(site))?;
+    site.hosts().iter().try_for_each(no_internal_error)?;
+    eventually(patience, || site.hosts().iter().try_for_each(|host| site.growth.borrow_mut().check(host)))
+}
+
+fn eventually(patience: Duration, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+    let mut last = Ok(());
+    let _ = until("the audit passes", patience, || {
+        last = check();
+        last.as_ref().ok().copied()
+    });
+    last
+}
+
+/// Each disk and the virtual IP have had one user at a time, and no guest has lost a write.
+pub(super) fn data_is_safe(site: &Site) -> Result<()> {
+    site.cluster.check_guests().and_then(|()| site.holders.check()).map(drop)
+}
+
+pub(super) fn guests_write(site: &Site, before: &Before, patience: Duration) -> Result<()> {
+    let written = |vm| site.cluster.lab.history(vm).ok()?.last().map(|boot| boot.counter + boot.writes);
+    let marks = Vec::from_iter(before.vms().map(|vm| (vm, written(vm).unwrap_or(0) + 1)));
+    eventually(patience, || {
+        site.hosts().iter().for_each(|host| drop(host.leader()));
+        let silent = marks.iter().find(|(vm, mark)| written(vm).is_none_or(|now| now <= *mark));
+        silent.map_or(Ok(()), |(vm, _)| anyhow::bail!("{vm} does not write to its disk"))
+    })
+}
+
+pub(super) fn status(host: &Host) -> Result<Value> {
+    serde_json::from_str(&host.must("belay status --json")?).with_context(|| format!("the status on {}", host.name))
+}
+
+/// All hosts are online, and each VM and the service is started, and serving, where it really is.
+pub(super) fn status_is_true(site: &Site, before: &Before, status: &Value) -> Result<()> {
+    let list = |name: &str| status[name].as_array().cloned().unwrap_or_default();
+    let online = list("members").iter().filter(|host| host["online"] == true && host["mode"] == "active").count();
+    ensure!(status["quorate"] == true && online == site.hosts().len(), "only {online} hosts are active members");
+    let vms = before
+        .vms()
+        .map(|vm| (format!("vm:{vm}"), Vec::from_iter(site.cluster.watch.running(vm).map(|copy| copy.host))));
+    for (name, places) in vms.chain([("service:shop".to_owned(), site.cluster.lab.holders(Thing::Address(ADDRESS))?)]) {
+        let shown = list("services").into_iter().find(|service| service["name"] == name).unwrap_or_default();
+        let is_true =
+            places == [format!("h{}", shown["owner"])] && shown["state"] == "started" && shown["serving"] == "yes";
+        ensure!(is_true, "{name} is on {places:?}, but the status says {shown}");
+        // It is about to migrate back.
+        ensure!(shown["home"].is_null(), "{name} has not returned: {shown}");
+    }
+    Ok(())
+}
+
+pub(super) fn no_alarm(host: &Host) -> Result<()> {
+    let alarms = status(host)?["alarm_details"].take();
+    ensure!(alarms.as_array().is_some_and(Vec::is_empty), "an alarm stands on {}: {alarms}", host.name);
+    Ok(())
+}
+
+pub(super) fn no_needless_boot(site: &Site, before: &Before, excused: &Excused) -> Result<()> {
+    let mut lost = BTreeSet::new();
+    for (host, old) in site.hosts().iter().zip(&before.lives) {
+        let (new, number) = (life(host)?, &host.number);
+        if new.0 != old.0 {
+            ensure!(
+                excused.lost_hosts.contains(number) || excused.rebooted_hosts.contains(number),
+                "{} has booted",
+                host.name
+            );
+        } else {
+            ensure!(new.1 == old.1 || excused.daemons.contains(number), "belayd on {} has restarted", host.name);
+        }
+        lost.extend(excused.lost_hosts.contains(number).then_some(&host.name));
+    }
+    for (vm, boots) in &before.boots {
+        let mut copies = site.cluster.watch.history(vm).into_iter().filter(|copy| Some(copy.last) >= excused.since);
+        let is_excused = excused.guests.contains(vm) || copies.any(|copy| lost.contains(&copy.host));
+        ensure!(is_excused || site.cluster.lab.boots(vm)? == *boots, "{vm} has booted");
+    }
+    Ok(())
+}
+
+pub(super) fn same_configuration(site: &Site) -> Result<()> {
+    let files = site.hosts().iter().map(|host| host.must("sha256sum /etc/cluster/cluster.conf"));
+    ensure!(files.collect::<Result<BTreeSet<_>>>()?.len() == 1, "the hosts have different files cluster.conf");
+    Ok(())
+}
+
+/// No program of Belay has panicked, and no guard has had to undo a decision.
+pub(super) fn no_internal_error(host: &Host) -> Result<()> {
+    let found = host.run(
+        "journalctl --quiet --cursor-file=/root/audited --unit='belay*' --output=cat | grep 'panicked at'; \
+         journalctl --quiet --output=cat BELAY_KIND=guard",
+    )?;
+    ensure!(found.stdout.is_empty(), "an internal error on {}: {}", host.name, found.stdout);
+    Ok(())
+}

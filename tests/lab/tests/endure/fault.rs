@@ -1,0 +1,127 @@
+//! What the test breaks in a round, how it heals that, and which harm Belay cannot avoid.
+
+use super::round::Dice;
+use super::site::{Setup, Site};
+use anyhow::Result;
+use belay_lab::Host;
+use belay_lab::bmc::BmcFault;
+use std::time::Duration;
+
+/// The times at which Belay changes its mind about a host that has gone: corosync's timeout, `silent_grace` after it,
+/// and `quorum_grace` or `storage_timeout`.
+const TIMEOUTS_MS: [u64; 7] = [2200, 2200, 2200, 12_200, 12_200, 12_200, 62_200];
+/// An outage ends within this time before or after such a timeout.
+const NEAR_MS: u64 = 2000;
+/// The longest outages that must cost no guest: of a host that is silent, and of one that still writes its heartbeat.
+/// Each is well below its timeout, because a busy machine delays a host's return.
+const HARMLESS_SILENCE: Duration = Duration::from_secs(5);
+const HARMLESS_OUTAGE: Duration = Duration::from_secs(40);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    PowerCut(Duration),
+    /// The BMC loses power too.
+    Blackout,
+    Freeze(Duration),
+    Cable(Duration),
+    /// The same, and the BMC takes seconds for each request.
+    CableAndSlowBmc(Duration),
+    CableAndStorage(Duration),
+    Storage(Duration),
+    CephStalls(Duration),
+    KillDaemon,
+    KillAgent,
+    KillLibvirt,
+    KillQemu,
+    RestartUnit(&'static str),
+}
+
+use Fault::{
+    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, KillAgent, KillDaemon, KillLibvirt,
+    KillQemu, PowerCut, RestartUnit, Storage,
+};
+
+impl Fault {
+    pub(super) fn draw(setup: Setup, dice: &mut Dice) -> Self {
+        let time = Duration::from_millis(dice.one_of(&TIMEOUTS_MS) - NEAR_MS) + dice.millis(2 * NEAR_MS);
+        let outages =
+            [PowerCut(time), Freeze(time), Cable(time), CableAndSlowBmc(time), CableAndStorage(time), Storage(time)];
+        let programs = [KillDaemon, KillDaemon, KillAgent, KillLibvirt, KillLibvirt, KillQemu];
+        let restarts = ["belayd", "corosync", "libvirtd"].map(RestartUnit);
+        // The hosts on Ceph have no second way to be fenced.
+        let special = if setup == Setup::Ceph { CephStalls(time) } else { Blackout };
+        dice.one_of(&[&outages[..], &programs, &restarts, &[special]].concat())
+    }
+
+    /// How long it lasts.
+    pub(super) fn time(self) -> Duration {
+        match self {
+            PowerCut(time)
+            | Freeze(time)
+            | Cable(time)
+            | CableAndSlowBmc(time)
+            | CableAndStorage(time)
+            | Storage(time)
+            | CephStalls(time) => time,
+            // Longer than the watchdog and `ride_out` together.
+            Blackout => Duration::from_secs(135),
+            KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => Duration::ZERO,
+        }
+    }
+
+    /// Whether it may cost the victim its power, and so its guests, if it has really lasted this long.
+    pub(super) fn may_cost_host(self, lasted: Duration) -> bool {
+        match self {
+            PowerCut(_) | Blackout => true,
+            Freeze(_) | CableAndStorage(_) => lasted > HARMLESS_SILENCE,
+            Cable(_) | CableAndSlowBmc(_) | Storage(_) => lasted > HARMLESS_OUTAGE,
+            CephStalls(_) | KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => false,
+        }
+    }
+
+    pub(super) fn ends_daemon(self) -> bool {
+        self.may_cost_host(self.time()) || matches!(self, KillDaemon | RestartUnit("belayd"))
+    }
+
+    pub(super) fn begin(self, site: &Site, host: &Host, vm: &str) -> Result<()> {
+        // The operation may have taken the host down already, and then there is nothing left to break.
+        let type_there = |command: &str| drop(host.run(command));
+        match self {
+            PowerCut(_) => host.power_cut()?,
+            Blackout => host.silence_bmc(true).and_then(|()| host.power_cut())?,
+            KillDaemon => type_there("systemctl kill --kill-whom=main --signal=KILL belayd"),
+            KillAgent => type_there("pkill -KILL --parent $(systemctl show -P MainPID belayd) belay-agent"),
+            KillLibvirt => type_there("systemctl kill --kill-whom=main --signal=KILL libvirtd"),
+            KillQemu => type_there(&format!("kill -KILL $(cat /run/libvirt/qemu/{vm}.pid)")),
+            RestartUnit(unit) => type_there(&format!("systemctl restart --no-block {unit}")),
+            _ => self.set_outage(site, host, true)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn heal(self, site: &Site, host: &Host) -> Result<()> {
+        match self {
+            PowerCut(_) | Blackout => host.silence_bmc(false).and_then(|()| host.power_on()),
+            _ => self.set_outage(site, host, false),
+        }
+    }
+
+    fn set_outage(self, site: &Site, host: &Host, is_out: bool) -> Result<()> {
+        // These two fail for a host that is off. It boots without them.
+        if matches!(self, Freeze(_)) {
+            drop(host.freeze(is_out));
+        }
+        if matches!(self, CableAndStorage(_) | Storage(_)) {
+            drop(host.hang_storage(is_out));
+        }
+        if matches!(self, CableAndSlowBmc(_)) {
+            site.cluster.lab.set_habit(host, is_out.then_some(BmcFault::Slow(Duration::from_secs(3))));
+        }
+        match (self, &site.ceph) {
+            (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) if is_out => host.cut_link(),
+            (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) => host.heal_link(),
+            (CephStalls(_), Some(ceph)) => ceph.stall(is_out),
+            _ => Ok(()),
+        }
+    }
+}
