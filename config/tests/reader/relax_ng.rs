@@ -106,6 +106,7 @@ fn schema_and_reader_refuse_the_same_values() {
         // one.
         let lenient = [
             "fence_daemon quorum_grace=",
+            "fence_daemon release_nfs_locks=",
             "fence_daemon ride_out=",
             "fence_daemon silent_grace=",
             "vm self_fence=",
