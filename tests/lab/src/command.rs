@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use std::io::Read;
 use std::os::fd::{AsFd, OwnedFd};
@@ -47,16 +47,20 @@ pub fn run(command: &mut Command, limit: Duration) -> Result<Output> {
         .with_context(|| format!("cannot start {command:?}; is its package installed?"))?;
     let stdout = Pipe::drain(child.stdout.take())?;
     let stderr = Pipe::drain(child.stderr.take())?;
+    let pid = Pid::from_raw(i32::try_from(child.id())?);
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
         }
         if start.elapsed() > limit {
             // Kill the whole process group, because the children of a shell would keep running and hold the pipes open.
-            let _ = killpg(Pid::from_raw(i32::try_from(child.id())?), Signal::SIGKILL);
+            let _ = killpg(pid, Signal::SIGKILL);
             let _ = child.wait();
             bail!("{command:?} was still running after {:.0} s", limit.as_secs_f64());
         }
+        // A host that shuts down stops all its processes before it kills them, and nsenter then stops too. It would never
+        // reap its child, without which the host cannot end.
+        let _ = kill(pid, Signal::SIGCONT);
         std::thread::sleep(Duration::from_millis(5));
     };
     let took = start.elapsed();

@@ -82,7 +82,7 @@ impl Operation {
                 (*source, format!("virsh migrate --live {vm} qemu+tls://{}/system", disk::address(*target)))
             }
             Drain => belay(format!("maintenance {from}")),
-            // The command returns at once. The loop lasts until the host goes down, so that the drain's moments can come.
+            // The command returns at once. The sleep lasts until the host goes down, so that the drain's moments can come.
             Reboot => (*source, "systemctl reboot && sleep infinity".to_owned()),
             Fence => belay(format!("fence {from} --yes")),
             Restart => belay(format!("restart {vm}")),
