@@ -20,6 +20,9 @@ use belay_system::{Scratch, addresses, reachable, replace_text};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::time::{Duration, Instant};
+
+const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) fn run(socket: &Path, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     match connect(socket) {
@@ -55,6 +58,14 @@ fn take_over(socket: &Path, status: &Status, approval: Approval, console: &mut C
     }
     let request = ClusterRequest::WriteCorosync {}.into();
     let verdict = submit_expecting_success(socket, request, "corosync.conf was not changed", None, console)?;
+    // The daemon writes the file after it has answered. A command that follows at once, such as `belay witness init
+    // --vote`, would still find the old one, and advise running this command.
+    let began = Instant::now();
+    while host_file::corosync_conf(socket).is_ok_and(|text| !corosync::is_ours(&text))
+        && began.elapsed() < WRITTEN_WITHIN
+    {
+        std::thread::sleep(Duration::from_millis(50));
+    }
     console.print(&format!("{}\n", verdict.reason))?;
     Ok(0)
 }
