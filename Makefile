@@ -14,7 +14,7 @@ CONSOLE_SCRIPT := console/dist/belay.js
 WORKSPACE := --workspace
 LAB := $(CARGO) test --locked $(WORKSPACE) --test lab --
 DEMO_CRATES := belayd belay-cli belay-agent-libvirt fence-belay-demo belay-demo
-.PHONY: help demo check test test-all lint shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions debian-testing machines slow-tests endure silence record-release \
+.PHONY: help demo check test test-all lint doc shellcheck ansible-lint sim fuzz fresh fresh-12 fresh-13 distributions debian-testing machines slow-tests endure silence record-release \
     bench bench-hosts bench-peers pages book console build install deb rpm clean
 
 help:
@@ -38,13 +38,15 @@ test: ## all that `cargo test` runs, the demo, the stores of all releases, and t
 	    $(if $(filter command line,$(origin CI_COMMIT)),--ci $(CI_COMMIT))
 test-all: ## every test and linter. It leaves out those that have passed with the same sources; AGAIN=1 repeats them
 	@tests/run --all $(if $(filter-out 0 no,$(AGAIN)),--again)
-lint: ## formatting, clippy, licences, shellcheck, ansible-lint
+lint: ## formatting, clippy, links in comments, licences, shellcheck, ansible-lint
 	@packaging/install-prerequisites lints
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked --workspace --all-targets -- --deny warnings
 	$(CARGO) clippy --locked --package belay-fuzz --features libfuzzer --all-targets -- --deny warnings
 	tests/licences
-	@$(MAKE) --no-print-directory shellcheck ansible-lint
+	@$(MAKE) --no-print-directory doc shellcheck ansible-lint
+doc: ## the comments of the libraries as web pages, in target/doc; a broken link is an error
+	RUSTDOCFLAGS='--deny warnings' $(CARGO) doc --locked --workspace --no-deps --document-private-items --lib
 shellcheck: ## all scripts, by their first lines
 	shellcheck --external-sources $$(grep -rlIE '^#!/bin/(ba)?sh' --exclude='*.rs' --exclude='*.md' packaging tests console/tests .ci)
 ansible-lint: ## the role for Ansible

@@ -149,6 +149,7 @@ pub fn jobs(folder: &Path, targets: &[Target]) -> Vec<Job> {
     // These two hold cargo's lock for minutes, and only one suite waits for them, so they come last.
     jobs.push(build(NEXT, Lane::Cargo, &[PROGRAMS], &next));
     jobs.push(test("lints/clippy", Lane::Cargo, &[PROGRAMS], clippy));
+    jobs.push(test("lints/comments", Lane::Cargo, &[PROGRAMS], "make --silent doc"));
     // With the default token timeout, a host would be fenced if the other tests delayed its daemon for a second.
     let options = "--once --token-seconds 5 --out";
     let mut demo = built("debug/belay-demo", test("demo/every step", Lane::Daemons, &[PROGRAMS], options));

@@ -1,4 +1,4 @@
-//! The fence executor: runs fence agents for [`FenceDriver`](belay_driver::fence::FenceDriver), which makes all
+//! The fence executor: runs fence agents for [`FenceDriver`], which makes all
 //! decisions.
 //!
 //! Each run of an agent is a separate task, with a timeout and a bound on its output. The driver relies on these

@@ -279,7 +279,7 @@ impl Membership {
         }
     }
 
-    /// Sets or clears [`NodeRecord::nfs_restart`].
+    /// Sets or clears `NodeRecord::nfs_restart`.
     pub(in crate::state) fn set_nfs_restart(&mut self, node: NodeId, restart: Option<NfsRestart>) {
         self.nodes.entry(node).and_modify(|record| record.nfs_restart = restart);
     }
