@@ -21,7 +21,10 @@ fn finish_backup(host: &Host) -> Result<()> {
 fn migrate_during_backup(site: &Site, meanwhile: fn(&Site, &Host) -> Result<()>) -> Result<()> {
     let (host, target) = site.hosts()?;
     begin_backup(host)?;
-    let migrate = format!("belay migrate vm:{VM} --to {} --wait 10m; echo exit $?", target.name);
+    let once = format!("belay migrate vm:{VM} --to {} --wait 10m", target.name);
+    // Belay tries the migration again every few seconds. A restart of libvirtd during such an attempt fails it, as it
+    // would fail any migration.
+    let migrate = format!("{once} || {{ grep -q libvirt.closed /run/migrated && {once}; }}; echo exit $?");
     target.must(&format!("systemd-run --quiet --collect sh -c '({migrate}) >/run/migrated 2>&1'"))?;
     says(target, &format!("belay why vm:{VM}"), "waits for its backup")?;
     meanwhile(site, host)?;
