@@ -33,7 +33,9 @@ pub(crate) fn reboot_with_busy_guest(cluster: &Cluster) -> Result<()> {
 pub(crate) fn reboot_with_crash_of_daemon(cluster: &Cluster) -> Result<()> {
     with_vms_that_leave_and_return(cluster, "batch1", |host| {
         let boot = host.must(BOOT_ID)?;
-        host.must("systemd-run --unit=holder systemd-inhibit --what=shutdown --mode=delay --who=holder sleep infinity")?;
+        host.must(
+            "systemd-run --unit=holder systemd-inhibit --what=shutdown --mode=delay --who=holder sleep infinity",
+        )?;
         until("the inhibitor", PATIENCE, || host.must("systemd-inhibit --list | grep holder").ok())?;
         host.must("pid=$(systemctl show -P MainPID belayd) && kill -STOP $pid && systemctl reboot && kill -KILL $pid")?;
         until("the VMs have left", PATIENCE, || places_now(cluster).filter(|places| !places.contains(&host.name)))?;
