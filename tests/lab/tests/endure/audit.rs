@@ -21,6 +21,8 @@ pub(super) struct Excused {
     pub(super) rebooted_hosts: BTreeSet<usize>,
     /// The hosts whose `belayd` may have restarted.
     pub(super) daemons: BTreeSet<usize>,
+    /// Some hosts may still have the last release, which is an alarm.
+    pub(super) older_hosts: bool,
     /// These may boot.
     pub(super) guests: BTreeSet<String>,
 }
@@ -61,7 +63,7 @@ pub(super) fn all(site: &Site, before: &Before, excused: &Excused, patience: Dur
     let recovers = || {
         guests_write(site, before, patience)?;
         eventually(patience, || site.hosts().iter().try_for_each(|host| status_is_true(site, before, &status(host)?)))?;
-        eventually(patience, || site.hosts().iter().try_for_each(no_alarm))?;
+        eventually(patience, || site.hosts().iter().try_for_each(|host| no_alarm(host, excused)))?;
         // A VM may have moved back meanwhile.
         guests_write(site, before, patience)
     };
@@ -122,10 +124,11 @@ pub(super) fn status_is_true(site: &Site, before: &Before, status: &Value) -> Re
     Ok(())
 }
 
-pub(super) fn no_alarm(host: &Host) -> Result<()> {
-    let alarms = status(host)?["alarm_details"].take();
-    ensure!(alarms.as_array().is_some_and(Vec::is_empty), "an alarm stands on {}: {alarms}", host.name);
-    Ok(())
+pub(super) fn no_alarm(host: &Host, excused: &Excused) -> Result<()> {
+    let status = status(host)?;
+    let mut alarms = status["alarm_details"].as_array().context("the status has no alarms")?.iter();
+    let standing = alarms.find(|alarm| !(excused.older_hosts && alarm["name"] == "host-is-older"));
+    standing.map_or(Ok(()), |alarm| anyhow::bail!("an alarm stands on {}: {alarm}", host.name))
 }
 
 pub(super) fn no_needless_boot(site: &Site, before: &Before, excused: &Excused) -> Result<()> {

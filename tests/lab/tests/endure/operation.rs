@@ -108,7 +108,7 @@ impl Operation {
                  virsh blockjob {vm} vda --abort; virsh domjobinfo {vm} | grep Backup && virsh domjobabort {vm}; true"
             )),
             Upgrade => Some(format!(
-                "belay --version | grep -F {} && ! dpkg --audit | grep . || {}",
+                "dpkg-query --show --showformat='${{Status}} ${{Version}}' belay | grep -F ' installed {}' || {}",
                 env!("CARGO_PKG_VERSION"),
                 Self::install()
             )),

@@ -39,8 +39,8 @@ fn prepare(site: &Site, Round { vm, source, operation, .. }: &Round) -> Result<(
     let (lab, host) = (&site.cluster.lab, &site.hosts()[*source]);
     if *operation == Operation::Upgrade {
         package_files("debug")?.iter().try_for_each(|package| lab.share(package))?;
-    }
-    if operation.needs_new_vm() {
+        // The VM stays where it is, because the last release takes the migration of such a VM for an edit.
+    } else if operation.needs_new_vm() {
         site.cluster.watch.migrating(vm);
         host.must(&twins::shell(vm, "create q35 && virsh start $VM && belay vm add $VM --yes && belay wait"))?;
     } else {
@@ -129,7 +129,7 @@ fn wait(site: &Site, is_over: impl Fn() -> bool) {
 }
 
 fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excused {
-    let mut excused = Excused { since: Some(began), ..Excused::default() };
+    let mut excused = Excused { since: Some(began), older_hosts: round.is_mixed, ..Excused::default() };
     let (source, vm) = (round.source, round.vm.clone());
     match round.operation {
         Operation::Fence => drop(excused.lost_hosts.insert(source)),

@@ -27,7 +27,7 @@ pub(super) fn each_audit_fails(site: &Site) -> Result<()> {
 
     host.must(&format!("virsh suspend {vm} && belay lock"))?;
     finds("does not write", || audit::guests_write(site, &before, Duration::from_secs(3)))?;
-    finds("an alarm stands", || audit::no_alarm(host))?;
+    finds("an alarm stands", || audit::no_alarm(host, &Excused::default()))?;
     host.must(&format!("virsh resume {vm} && belay unlock && virsh reset {vm}"))?;
     finds("web1 has booted", || audit::no_needless_boot(site, &before, &Excused::default()))?;
 
