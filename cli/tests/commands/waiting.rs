@@ -26,7 +26,7 @@ fn wait_and_the_monitor_judge_each_state() {
         (|it| it.members[2] = member(3, "n3", false), [124, 124, 2], "n3 is lost"),
         (|it| (it.members[2].online, it.members[2].state) = (false, MemberState::Down), [0, 124, 1], "n3 down"),
         (|it| it.members[2].unprotected = Some(String::new()), [0, 0, 1], "WARNING - n3 unprotected"),
-        (|it| it.members[2].mode = NodeMode::Maintenance, [0, 0, 1], "WARNING - n3 in maintenance"),
+        (|it| it.members[2].mode = NodeMode::Maintenance, [0, 0, 0], "BELAY OK"),
         (|it| it.members[2].mode = NodeMode::Standby, [0, 0, 0], "BELAY OK"),
         (|it| it.services[0].state = ServiceState::Starting, [124, 124, 1], "vm:a is starting"),
         (|it| it.services[0].state = ServiceState::Stopped, [124, 124, 2], "CRITICAL - vm:a"),

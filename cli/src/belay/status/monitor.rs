@@ -5,11 +5,10 @@ use crate::shared::client::ClientError::{Broken, TimedOut, Unreachable};
 use crate::shared::console::{Console, Failure};
 use crate::shared::tables::{predicate, running, state_word};
 use crate::shared::warning;
+use belay_proto::ServiceState;
 use belay_proto::control::{MemberState, Status};
-use belay_proto::patch::{PatchState, PatchStatus};
 use belay_proto::serving::Serving;
 use belay_proto::text::{clean, several};
-use belay_proto::{NodeMode, ServiceState};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::io::ErrorKind::PermissionDenied;
@@ -72,13 +71,6 @@ fn problems(status: &Status) -> Vec<(Level, String)> {
         let word = if host.online { "unprotected" } else { state_word(host).0 };
         all.push((level(host.state == MemberState::Lost), format!("{} {word}", host.name)));
     }
-    // Maintenance is meant to end, and is easily forgotten. A rolling update ends it by itself.
-    let patched = status.patch.as_ref().filter(|run| run.state == PatchState::Running).and_then(PatchStatus::host);
-    let kept = status
-        .members
-        .iter()
-        .filter(|host| host.online && host.mode == NodeMode::Maintenance && Some(host.id) != patched);
-    all.extend(kept.map(|host| (Level::Warning, format!("{} in maintenance", host.name))));
     for service in status.services.iter().filter(|it| !matches!(it.serving(), Serving::Yes | Serving::NotWanted)) {
         let is_critical =
             service.serving().is_fault() || matches!(service.state, ServiceState::Failed | ServiceState::Stopped);
