@@ -14,6 +14,7 @@ pub mod device;
 pub mod emulator;
 pub mod file;
 pub mod migration_keys;
+pub mod migration_ports;
 pub mod mounts;
 pub mod ping;
 pub mod process;

@@ -60,7 +60,7 @@ fn is_ubuntu() -> bool {
 }
 
 /// The value in a line `name = "value"`.
-fn setting<'a>(conf: &'a str, name: &str) -> Option<&'a str> {
+pub(crate) fn setting<'a>(conf: &'a str, name: &str) -> Option<&'a str> {
     let value = |line: &'a str| line.trim_start().strip_prefix(name)?.trim_start().strip_prefix('=')?.split('#').next();
     conf.lines().find_map(value).map(|value| value.trim().trim_matches(['"', '\'']))
 }

@@ -1,7 +1,7 @@
 //! Reads the processes of this host from `/proc`, and detects their exit through pidfds.
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open, pidfd_send_signal};
 use std::ffi::{OsStr, OsString};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -174,6 +174,27 @@ impl Pidfd {
     /// When the process is gone, or belongs to another user.
     pub fn kill(&self) -> io::Result<()> {
         Ok(pidfd_send_signal(&self.handle, Signal::KILL)?)
+    }
+
+    /// Duplicates the sockets of the process into this one. An option that is set on a duplicate applies to both.
+    ///
+    /// # Errors
+    /// When this process may not trace the other one, or the kernel is older than 5.6.
+    pub fn sockets(&self) -> io::Result<Vec<OwnedFd>> {
+        let mut sockets = Vec::new();
+        for entry in fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten() {
+            // Files are never duplicated, because closing one can block on its storage.
+            let is_socket =
+                fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str().as_bytes().starts_with(b"socket:"));
+            let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
+            let (true, Some(number)) = (is_socket, number) else { continue };
+            match pidfd_getfd(&self.handle, number, PidfdGetfdFlags::empty()) {
+                // The process has closed it meanwhile.
+                Err(rustix::io::Errno::BADF) => {}
+                socket => sockets.push(socket?),
+            }
+        }
+        Ok(sockets)
     }
 
     /// Whether the process has exited. That includes a zombie, which holds no memory, files or locks.

@@ -6,6 +6,7 @@
 
 use crate::emulators::{Emulator, Emulators};
 use crate::local_state::LocalStateFiles;
+use crate::migration_deadline;
 use crate::native::{self, Change, Notice, Row};
 use crate::output::Output;
 use crate::registry::{Registry, SeenDomain};
@@ -28,7 +29,7 @@ pub(crate) struct Domains {
     inner: Mutex<Inner>,
     /// Notified whenever a domain may have stopped.
     changed: Condvar,
-    emulators: Emulators,
+    pub(crate) emulators: Emulators,
     /// `None` if the hypervisor keeps no files on this machine.
     pub(crate) local_state: Option<Arc<LocalStateFiles>>,
     output: Arc<Output>,
@@ -109,6 +110,9 @@ impl Domains {
             {
                 return;
             }
+        }
+        if matches!(change, Change::Paused { .. }) {
+            migration_deadline::set_if_pause_lasts(&self.emulators, name);
         }
         let mut inner = lock(&self.inner);
         if *change == Change::Redefined {

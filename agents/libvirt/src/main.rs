@@ -36,6 +36,7 @@ mod lister;
 mod local_state;
 mod log;
 mod lookup;
+mod migration_deadline;
 mod native;
 mod network_disks;
 mod output;
@@ -130,7 +131,9 @@ fn run(options: &Options) -> anyhow::Result<()> {
     let paths = StorageProber::default();
     let local_state = LocalStateFiles::start(&options.uri, paths.clone(), Arc::clone(&output));
     let domains = Arc::new(Domains::new(Emulators::of(&options.uri), local_state, Arc::clone(&output), waker));
-    domains.scan_processes();
+    for domain in domains.scan_processes() {
+        migration_deadline::set_if_pause_lasts(&domains.emulators, &domain.name);
+    }
     watch::start(Arc::clone(&domains), reaper);
     let link = ConnectionManager::start(&options.uri, Arc::clone(&domains), Arc::clone(&output));
     storage::start(&domains, &link);

@@ -329,6 +329,8 @@ fn boot(name: &str, groups: &[PathBuf], switch: &Switch) -> Result<Child> {
         .args(["--quiet", "--boot", "--register=no", "--keep-unit", "--console=pipe", "--capability=all"])
         // The hosts share the clock of this machine.
         .arg("--drop-capability=CAP_SYS_TIME")
+        // A real host permits this call, which the libvirt agent needs.
+        .arg("--system-call-filter=pidfd_getfd")
         .arg(format!("--network-bridge={BRIDGE}"))
         .args(switch.option(name))
         .arg(format!("--machine={name}"))

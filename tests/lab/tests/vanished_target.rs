@@ -25,6 +25,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .ready(ready)
         .after_each(|cluster, _| cluster.check_guests())
         .scene("the migration is cancelled, and the guest migrates elsewhere", cancel)
+        .scene("a guest in its final pause resumes, but not while memory still arrives", final_pause)
         .tests()
 }
 
@@ -71,5 +72,36 @@ fn cancel(cluster: &Cluster) -> Result<()> {
     let moved = source.run_within(&format!("belay migrate db --to {}", other.name), PATIENCE)?;
     ensure!(moved.ok() && cluster.host_of("db")?.name == other.name, "{}{}", moved.stdout, moved.stderr);
     ensure!(cluster.boots()? == [1], "the guest has booted again");
+    Ok(())
+}
+
+fn final_pause(cluster: &Cluster) -> Result<()> {
+    for host in cluster.lab.hosts() {
+        host.heal_link().and_then(|()| host.power_on())?;
+    }
+    cluster.settled(&Vec::from_iter(cluster.lab.hosts()), PATIENCE)?;
+    let source = cluster.host_of("db")?;
+    let target = &cluster.lab.hosts()[(source.number + 1) % 3];
+    cluster.lab.make_busy(source, "db", PATIENCE)?;
+    let process = cluster.processes()?;
+    // With this downtime QEMU pauses the guest at once, and at this speed the pause lasts for minutes.
+    source.slow_down_migrations()?;
+    source.must("tc class change dev host0 parent 1: classid 1:1 htb rate 500kbit")?;
+    source.must("echo 4096 16384 16384 >/proc/sys/net/ipv4/tcp_wmem && virsh migrate-setmaxdowntime db 2000000")?;
+    source.must(&format!("systemd-run virsh migrate --live --tls --parallel db qemu+tcp://{}/system", target.name))?;
+    let is_paused =
+        || source.run("grep \"<domstatus state='paused'\" /run/libvirt/qemu/db.xml").is_ok_and(|it| it.ok());
+    until("the final pause begins", PATIENCE, || is_paused().then_some(()))?;
+    std::thread::sleep(Duration::from_secs(15));
+    ensure!(is_paused(), "a migration that makes progress was ended");
+
+    expect::alarms(&["host-stays-off"]);
+    target.cut_link()?;
+    let (_, time) = until("the pause ends", PATIENCE, || (!is_paused()).then_some(()))?;
+    eprintln!("   the guest resumed {:.1} s after the target had vanished", time.as_secs_f64());
+    cluster.lab.wait_for_writes("db", PATIENCE)?;
+    target.power_cut()?;
+    cluster.settled(&[source, &cluster.lab.hosts()[(source.number + 2) % 3]], PATIENCE)?;
+    ensure!(cluster.processes()? == process && cluster.boots()? == [1], "the guest was restarted");
     Ok(())
 }

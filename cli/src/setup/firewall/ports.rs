@@ -6,8 +6,6 @@ use belay_config::{Cluster, corosync};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// libvirt's default range for the memory of migrating VMs.
-const MIGRATION: Ports = Ports { protocol: "tcp", first: 49152, last: 49215 };
 const DLM: Ports = Ports::tcp(21064);
 const KDUMP: u32 = 7410;
 
@@ -25,6 +23,12 @@ impl Ports {
 
     const fn udp(port: u32) -> Self {
         Self { protocol: "udp", first: port, last: port }
+    }
+
+    /// The range for the memory of migrating VMs.
+    fn of_migrations() -> Self {
+        let (first, last) = belay_system::migration_ports::range().into_inner();
+        Self { protocol: "tcp", first: first.into(), last: last.into() }
     }
 
     /// The port, or the range with this separator.
@@ -76,9 +80,9 @@ fn of_host(cluster: &Cluster, node: &Node, uses_dlm: bool) -> BTreeSet<(String, 
     for (template, name) in of_vms.chain([(&cluster.migration_uri, address)]).collect::<BTreeSet<_>>() {
         let (name, port) = listener(template.as_deref(), name);
         needs.extend(port.map(|port| (name.clone(), Ports::tcp(port))));
-        needs.insert((name, MIGRATION));
+        needs.insert((name, Ports::of_migrations()));
     }
-    needs.extend(node.migration_address.clone().map(|address| (address, MIGRATION)));
+    needs.extend(node.migration_address.clone().map(|address| (address, Ports::of_migrations())));
     needs
 }
 
