@@ -324,7 +324,7 @@ fn add(request: &JoinRequest, boot: &str, socket: &Path, console: &mut Console) 
     if cluster_of(&change.text).as_ref() == Ok(cluster) {
         return Ok(old.text);
     }
-    change::apply_change_quietly(socket, change, console)?;
+    change::apply_anew_quietly(socket, |active| active.edited(&edits), console)?;
     Ok(ActiveConfig::ask(socket)?.text)
 }
 

@@ -70,7 +70,7 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
         }
         // Compute the change again, because another administrator may have changed the configuration since the question
         // was asked.
-        change::apply_change_quietly(socket, removal_of(&name, socket)?, console)?;
+        change::apply_anew_quietly(socket, |active| removal_of(&name, active), console)?;
     }
     systemctl(&["disable", "--now", "--quiet", "belayd.service", "corosync.service"])?;
     if Certificates::of_this_host().authority().is_some() {
@@ -142,7 +142,8 @@ fn question(status: &Status, socket: &Path) -> Result<(Option<String>, String), 
             "The VMs of {} will migrate to the other hosts, and the host will be removed from the cluster. Afterwards: \
              {}Continue?",
             own.name,
-            cluster_of(&removal_of(&own.name, socket)?.text).map_or_else(|_| "\n".to_owned(), after)
+            cluster_of(&removal_of(&own.name, &ActiveConfig::ask(socket)?)?.text)
+                .map_or_else(|_| "\n".to_owned(), after)
         );
         return Ok((Some(own.name.clone()), text));
     }
@@ -159,7 +160,6 @@ fn question(status: &Status, socket: &Path) -> Result<(Option<String>, String), 
 }
 
 /// The change that removes this host from the active configuration.
-fn removal_of(name: &str, socket: &Path) -> Result<Change, Failure> {
-    let old = ActiveConfig::ask(socket)?;
+fn removal_of(name: &str, old: &ActiveConfig) -> Result<Change, Failure> {
     old.edited(&remove_with_own_devices(&old.cluster, name))
 }

@@ -2,7 +2,7 @@
 
 use super::options::HostArgs;
 use super::watchdog::is_undecided;
-use crate::shared::config::change::{ActiveConfig, apply_change_quietly};
+use crate::shared::config::change::{ActiveConfig, apply_anew_quietly};
 use crate::shared::console::{Console, Failure, confirmed};
 use crate::shared::second_link::SecondLink;
 use crate::shared::simulation;
@@ -22,8 +22,7 @@ pub(super) fn propose(socket: &Path, options: &HostArgs, console: &mut Console) 
     if !confirmed("Add that link?", console)? {
         return Ok(());
     }
-    let change = ActiveConfig::ask(socket)?.edited(&link.edits());
-    match change.and_then(|change| apply_change_quietly(socket, change, console)) {
+    match apply_anew_quietly(socket, |active| active.edited(&link.edits()), console) {
         Ok(()) => console.print("corosync has a second link. To check it: corosync-cfgtool -s\n\n"),
         // This host is a member all the same, and the question about the watchdog must still be asked.
         Err(failure) => {

@@ -69,11 +69,7 @@ pub(super) fn set_up(socket: &Path, options: &HostArgs, console: &mut Console) -
             "If a host loses power together with its BMC, its VMs stay down until you run: belay ack-fence",
         )
     };
-    // Fetch the configuration again, because another host may have joined while the administrator was reading.
-    match ActiveConfig::ask(socket)?
-        .edited(&edits)
-        .and_then(|change| change::apply_change_quietly(socket, change, console))
-    {
+    match change::apply_anew_quietly(socket, |active| active.edited(&edits), console) {
         Ok(()) => {
             wait_until_armed(socket);
             console.print(&format!("{done}\n\n"))

@@ -65,7 +65,8 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
             if !approval.dry_run && !old.cluster.fence_devices.values().any(FenceDevice::is_blocklist) {
                 console.print(super::ceph::KEY_EXISTS)?;
             }
-            return change::apply_change(socket, old.edited(&edits)?, approval, console).map(Outcome::status);
+            return change::apply_anew(socket, |active, _| active.edited(&edits), approval, console)
+                .map(Outcome::status);
         }
         Fallback::None(approval) => {
             console.print(

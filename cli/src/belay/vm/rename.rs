@@ -18,7 +18,8 @@ use belay_proto::{FeatureGate, ServiceName, ServiceState};
 
 pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let in_force = ActiveConfig::ask(old.socket)?;
-    let change = in_force.edited(&[Edit::RenameVm(old.vm.clone(), new.clone())])?;
+    let edits = [Edit::RenameVm(old.vm.clone(), new.clone())];
+    let change = in_force.edited(&edits)?;
     ensure_renamable(old, console)?;
     let has_uuid = |text: &String| VmDefinition::read(text).is_ok_and(|definition| definition.uuid.is_some());
     let text = with_name(&old.text(None)?.1, new.name()).filter(has_uuid).ok_or_else(|| {
@@ -36,7 +37,8 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
     // Check again, because another administrator may have enabled the VM while the question was open.
     ensure_renamable(old, console)?;
     let definitions = Definitions::from([(new.clone(), change::Definition { text: text.into(), runs_on: None })]);
-    change::apply_change_quietly(old.socket, Change { definitions, ..change }, console)?;
+    let renamed = |active: &ActiveConfig| Ok(Change { definitions: definitions.clone(), ..active.edited(&edits)? });
+    change::apply_anew_quietly(old.socket, renamed, console)?;
     console.print(&format!("{} is {new} now. To start it: belay enable {}\n", old.vm, word(new.as_str())))?;
     service_check::tell_after_add(old.socket, std::slice::from_ref(new), console);
     Ok(0)

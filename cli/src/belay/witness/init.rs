@@ -1,7 +1,7 @@
 //! `belay witness init`: checks a device or a directory, makes it a witness, and waits until the hosts use it.
 
 use super::{status, users, vote};
-use crate::shared::config::change::{ActiveConfig, Approval, apply_change_quietly};
+use crate::shared::config::change::{ActiveConfig, Approval, apply_anew_quietly};
 use crate::shared::config::versions::protocol_in_force;
 use crate::shared::config::witness::edits;
 use crate::shared::console::{Console, Failure, declines, plain};
@@ -128,8 +128,8 @@ fn create(
         None => create::in_directory(Path::new(path)),
     };
     let id = id.map_err(|error| Failure::of_file("write to", Path::new(path), &error))?;
-    let change = ActiveConfig::ask(socket)?.edited(&edits(&[("path", path), ("id", &id.to_string())]))?;
-    apply_change_quietly(socket, change, console)?;
+    let edits = edits(&[("path", path), ("id", &id.to_string())]);
+    apply_anew_quietly(socket, |active| active.edited(&edits), console)?;
     if cluster.witness.usage == WitnessUse::Never {
         return console.print("Heartbeats are turned off. To use the witness, run: belay witness enable\n").map(|()| 0);
     }

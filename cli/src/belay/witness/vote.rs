@@ -1,6 +1,6 @@
 //! `belay witness init --vote`: checks that a witness can break ties in this cluster, and gives it the vote.
 
-use crate::shared::config::change::{ActiveConfig, apply_change_quietly};
+use crate::shared::config::change::{ActiveConfig, apply_anew_quietly};
 use crate::shared::config::corosync::hand_written;
 use crate::shared::config::fallback::ride_out;
 use crate::shared::config::witness::give_vote;
@@ -70,8 +70,7 @@ pub(super) fn consequences(cluster: &Cluster, arms_watchdogs: bool) -> String {
 }
 
 pub(super) fn turn_on(socket: &Path, arms_watchdogs: bool, console: &mut Console) -> Result<u8, Failure> {
-    let active = ActiveConfig::ask(socket)?;
-    apply_change_quietly(socket, active.edited(&give_vote(&active.cluster, arms_watchdogs))?, console)?;
+    apply_anew_quietly(socket, |active| active.edited(&give_vote(&active.cluster, arms_watchdogs)), console)?;
     console.print("The witness has a vote. If half of the hosts are lost, it lets exactly one half go on.\n")?;
     let cluster = ActiveConfig::ask(socket)?.cluster;
     if cluster.nodes.keys().any(|host| cluster.uses_watchdog(*host)) {

@@ -437,10 +437,15 @@ pub(crate) fn apply_quietly(socket: &Path, file: &Path, text: &str, console: &mu
     }
 }
 
-/// Applies a change without asking for confirmation, and prints only errors.
-pub(crate) fn apply_change_quietly(socket: &Path, change: Change, console: &mut Console) -> Result<(), Failure> {
-    let text = change.text.clone();
-    if console.quietly(|console| apply_change(socket, change, Approval::GIVEN, console))? != Outcome::Invalid {
+/// Like [`apply_anew`], but asks for no confirmation, and prints only errors.
+pub(crate) fn apply_anew_quietly(
+    socket: &Path,
+    make: impl Fn(&ActiveConfig) -> Result<Change, Failure>,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    let mut text = String::new();
+    let make = |active: &ActiveConfig, _: &mut Console| make(active).inspect(|change| text.clone_from(&change.text));
+    if console.quietly(|console| apply_anew(socket, make, Approval::GIVEN, console))? != Outcome::Invalid {
         return Ok(());
     }
     // The refused text is in no file that the administrator could check, so name the error here.
