@@ -4,7 +4,9 @@
 use crate::storage;
 use crate::thread::BASE;
 use anyhow::{Context, Result, ensure};
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
+use nix::sys::statvfs::statvfs;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::ErrorKind;
@@ -31,6 +33,9 @@ const NOT_INHERITED: &[&str] = &[
 ];
 const SERVICES: &[&str] = &["systemd-networkd.service", "corosync.service"];
 const SOCKETS: &[&str] = &["libvirtd.socket", "libvirtd-ro.socket", "libvirtd-tcp.socket", "virtlogd.socket"];
+
+/// How much a host can write to its disk, as an option of tmpfs.
+const SIZE: &str = "size=8g";
 
 /// The address of the host with this number, counted from 0.
 #[must_use]
@@ -79,11 +84,14 @@ impl System {
 pub fn make(system: &System, hosts: &[String], number: usize) -> Result<()> {
     let name = &hosts[number];
     let disk = format!("{BASE}/{name}");
-    for folder in ["upper", "work", "root"] {
-        fs::create_dir_all(format!("{disk}/{folder}"))?;
+    let own = own_files(name);
+    fs::create_dir_all(&own)?;
+    mount(Some("belay-lab"), own.as_str(), Some("tmpfs"), MsFlags::empty(), Some(SIZE))?;
+    for folder in [format!("{own}/upper"), format!("{own}/work"), format!("{disk}/root")] {
+        fs::create_dir_all(folder)?;
     }
     let (System::Configured(lower) | System::Plain(lower)) = system;
-    let layers = format!("lowerdir={},upperdir={disk}/upper,workdir={disk}/work", lower.display());
+    let layers = format!("lowerdir={},upperdir={own}/upper,workdir={own}/work", lower.display());
     let root = format!("{disk}/root");
     mount(Some("overlay"), root.as_str(), Some("overlay"), MsFlags::empty(), Some(layers.as_str()))
         .with_context(|| format!("cannot mount the overlay of {name}"))?;
@@ -112,6 +120,28 @@ pub fn make(system: &System, hosts: &[String], number: usize) -> Result<()> {
         enable(root, socket, "sockets.target")?;
     }
     Ok(())
+}
+
+/// The file system with what a host has written to its disk.
+fn own_files(host: &str) -> String {
+    format!("{BASE}/{host}/own")
+}
+
+/// Takes all free space from a host's disk, or gives it back. It must run in the lab's thread.
+pub(crate) fn set_full(host: &str, is_full: bool) -> Result<()> {
+    let (own, none) = (own_files(host), None::<&str>);
+    let resize = |size: &str| mount(none, own.as_str(), none, MsFlags::MS_REMOUNT, Some(size));
+    if !is_full {
+        return Ok(resize(SIZE)?);
+    }
+    loop {
+        let space = statvfs(own.as_str())?;
+        match resize(&format!("nr_blocks={}", space.blocks() - space.blocks_free())) {
+            // The host has written more meanwhile.
+            Err(Errno::EINVAL) => {}
+            result => return Ok(result?),
+        }
+    }
 }
 
 /// Enables a unit even if it has no `[Install]` section.

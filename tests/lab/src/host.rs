@@ -178,6 +178,15 @@ impl Host {
         self.thread.ask(move |machines| machines.hang_storage(&name, hangs))
     }
 
+    /// Fills the host's system disk, or frees that space again.
+    ///
+    /// # Errors
+    /// When the lab fails to do it.
+    pub fn fill_disk(&self, is_full: bool) -> Result<()> {
+        let name = self.name.clone();
+        self.thread.ask(move |_| crate::disk::set_full(&name, is_full))
+    }
+
     /// Kills the client of the host's shared storage, so that each read and each write fails.
     ///
     /// # Errors

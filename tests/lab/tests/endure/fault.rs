@@ -29,6 +29,8 @@ pub(super) enum Fault {
     CableAndStorage(Duration),
     Storage(Duration),
     CephStalls(Duration),
+    /// The system disk.
+    FullDisk(Duration),
     KillDaemon,
     KillAgent,
     KillLibvirt,
@@ -37,8 +39,8 @@ pub(super) enum Fault {
 }
 
 use Fault::{
-    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, KillAgent, KillDaemon, KillLibvirt,
-    KillQemu, PowerCut, RestartUnit, Storage,
+    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, FullDisk, KillAgent, KillDaemon,
+    KillLibvirt, KillQemu, PowerCut, RestartUnit, Storage,
 };
 
 impl Fault {
@@ -50,7 +52,7 @@ impl Fault {
         let restarts = ["belayd", "corosync", "libvirtd"].map(RestartUnit);
         // The hosts on Ceph have no second way to be fenced.
         let special = if setup == Setup::Ceph { CephStalls(time) } else { Blackout };
-        dice.one_of(&[&outages[..], &programs, &restarts, &[special]].concat())
+        dice.one_of(&[&outages[..], &programs, &restarts, &[special, FullDisk(time)]].concat())
     }
 
     /// How long it lasts.
@@ -62,7 +64,8 @@ impl Fault {
             | CableAndSlowBmc(time)
             | CableAndStorage(time)
             | Storage(time)
-            | CephStalls(time) => time,
+            | CephStalls(time)
+            | FullDisk(time) => time,
             // Longer than the watchdog and `ride_out` together.
             Blackout => Duration::from_secs(135),
             KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => Duration::ZERO,
@@ -75,7 +78,7 @@ impl Fault {
             PowerCut(_) | Blackout => true,
             Freeze(_) | CableAndStorage(_) => lasted > HARMLESS_SILENCE,
             Cable(_) | CableAndSlowBmc(_) | Storage(_) => lasted > HARMLESS_OUTAGE,
-            CephStalls(_) | KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => false,
+            CephStalls(_) | FullDisk(_) | KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => false,
         }
     }
 
@@ -121,6 +124,7 @@ impl Fault {
             (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) if is_out => host.cut_link(),
             (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) => host.heal_link(),
             (CephStalls(_), Some(ceph)) => ceph.stall(is_out),
+            (FullDisk(_), _) => host.fill_disk(is_out),
             _ => Ok(()),
         }
     }
