@@ -10,6 +10,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+/// How often an audit says what it is waiting for, because a violation shows only after ten minutes.
+const REPORT_EVERY: Duration = Duration::from_secs(60);
+
 /// What a round may have cost. Hosts are given by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Excused {
@@ -23,8 +26,12 @@ pub(super) struct Excused {
     pub(super) daemons: BTreeSet<usize>,
     /// Some hosts may still have the last release, which is an alarm.
     pub(super) older_hosts: bool,
+    /// The service may have lost its link five times in a row, and the alarm about that stands for ten minutes.
+    pub(super) failing_service: bool,
     /// These may boot.
     pub(super) guests: BTreeSet<String>,
+    /// An edit of this VM in libvirt may wait for the administrator's decision.
+    pub(super) undecided_edit: Option<String>,
 }
 
 /// The facts before a round.
@@ -78,9 +85,15 @@ pub(super) fn all(site: &Site, before: &Before, excused: &Excused, patience: Dur
 }
 
 fn eventually(patience: Duration, mut check: impl FnMut() -> Result<()>) -> Result<()> {
-    let mut last = Ok(());
+    let (mut last, mut report_at) = (Ok(()), Instant::now() + REPORT_EVERY);
     let _ = until("the audit passes", patience, || {
         last = check();
+        if let Err(error) = &last
+            && Instant::now() > report_at
+        {
+            eprintln!("   still waiting: {:.400}", format!("{error:#}"));
+            report_at += REPORT_EVERY;
+        }
         last.as_ref().ok().copied()
     });
     last
@@ -127,8 +140,17 @@ pub(super) fn status_is_true(site: &Site, before: &Before, status: &Value) -> Re
 pub(super) fn no_alarm(host: &Host, excused: &Excused) -> Result<()> {
     let status = status(host)?;
     let mut alarms = status["alarm_details"].as_array().context("the status has no alarms")?.iter();
-    let standing = alarms.find(|alarm| !(excused.older_hosts && alarm["name"] == "host-is-older"));
-    standing.map_or(Ok(()), |alarm| anyhow::bail!("an alarm stands on {}: {alarm}", host.name))
+    let is_excused = |alarm: &Value| match alarm["name"].as_str() {
+        Some("host-is-older") => excused.older_hosts,
+        Some("service-keeps-failing") => excused.failing_service,
+        _ => false,
+    };
+    let Some(alarm) = alarms.find(|alarm| !is_excused(alarm)) else { return Ok(()) };
+    if let Some(vm) = excused.undecided_edit.as_ref().filter(|_| alarm["name"] == "definition-differs") {
+        eprintln!("   the administrator decides on their edit: {:.400}", alarm.to_string());
+        host.must(&format!("belay vm adopt {vm} --yes || belay vm revert {vm}"))?;
+    }
+    anyhow::bail!("an alarm stands on {}: {alarm}", host.name)
 }
 
 pub(super) fn no_needless_boot(site: &Site, before: &Before, excused: &Excused) -> Result<()> {

@@ -5,7 +5,7 @@ use super::site::{Setup, Site};
 use anyhow::Result;
 use belay_lab::Host;
 use belay_lab::bmc::BmcFault;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The times at which Belay changes its mind about a host that has gone: corosync's timeout, `silent_grace` after it,
 /// and `quorum_grace` or `storage_timeout`.
@@ -122,7 +122,10 @@ impl Fault {
         }
         match (self, &site.ceph) {
             (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) if is_out => host.cut_link(),
-            (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) => host.heal_link(),
+            (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) => {
+                site.cable_was_out.set(Some(Instant::now()));
+                host.heal_link()
+            }
             (CephStalls(_), Some(ceph)) => ceph.stall(is_out),
             (FullDisk(_), _) => host.fill_disk(is_out),
             _ => Ok(()),

@@ -63,6 +63,10 @@ impl Operation {
         matches!(self, Libvirt(_))
     }
 
+    pub(super) fn edits_in_libvirt(&self) -> bool {
+        matches!(self, VirshEdit | Libvirt(_))
+    }
+
     /// Whether it ends the daemon of the source.
     pub(super) fn ends_daemon(&self) -> bool {
         matches!(self, Reboot | Fence | Upgrade)

@@ -13,13 +13,17 @@ use belay_lab::{Host, until};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+/// Belay counts the failures of a service until it has run for this long.
+const FAILURES_ARE_FORGOTTEN: Duration = Duration::from_secs(600);
+
 pub(super) fn round(site: &Site, round: &Round) -> Result<()> {
     prepare(site, round).context("before the round")?;
     let vms = Vec::from_iter(GUESTS.into_iter().chain(round.operation.needs_new_vm().then_some(round.vm.as_str())));
     let (before, began) = (Before::take(site, &vms)?, Instant::now());
     let lasted = overlap(site, round)?;
-    let excused = excuses(site, round, began, lasted);
+    let mut excused = excuses(site, round, began, lasted);
     finish_own_work(site, round)?;
+    excused.undecided_edit = edit_may_wait(site, round, &excused).then(|| round.vm.clone());
     audit::all(site, &before, &excused, PATIENCE)?;
     eprintln!("   passed after {:.0?}: {}", began.elapsed(), before.losses(site)?);
     if round.operation.needs_new_vm() {
@@ -130,6 +134,7 @@ fn wait(site: &Site, is_over: impl Fn() -> bool) {
 
 fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excused {
     let mut excused = Excused { since: Some(began), older_hosts: round.is_mixed, ..Excused::default() };
+    excused.failing_service = site.cable_was_out.get().is_some_and(|at| at.elapsed() < FAILURES_ARE_FORGOTTEN);
     let (source, vm) = (round.source, round.vm.clone());
     match round.operation {
         Operation::Fence => drop(excused.lost_hosts.insert(source)),
@@ -159,6 +164,15 @@ fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excu
         excused.lost_hosts.insert(source);
     }
     excused
+}
+
+/// Whether an edit in libvirt may have been made on a host that the VM had left, or while `belayd` was not running. Belay
+/// asks about those. It cannot know whether the first was meant for the running VM, nor which version the second began with.
+fn edit_may_wait(site: &Site, round: &Round, excused: &Excused) -> bool {
+    let source = &site.hosts()[round.source].name;
+    let mut copies = site.cluster.watch.history(&round.vm).into_iter().filter(|copy| Some(copy.last) >= excused.since);
+    let was_away = excused.daemons.contains(&round.source) || excused.lost_hosts.contains(&round.source);
+    round.operations().any(Operation::edits_in_libvirt) && (was_away || copies.any(|copy| copy.host != *source))
 }
 
 /// The only commands that a round may need: those that finish the administrator's own operations, and the documented

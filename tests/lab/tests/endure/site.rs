@@ -13,10 +13,11 @@ use belay_lab::lab::BMC_ADDRESS;
 use belay_lab::shop::{Holders, Thing};
 use belay_lab::virt_install::Chipset;
 use belay_lab::{Guest, Host, bmc, disk, released, until};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
+use std::time::Instant;
 
 pub(super) const GUESTS: [&str; 3] = ["web1", "web2", "web3"];
 /// The virtual IP of the service.
@@ -60,6 +61,8 @@ pub(super) struct Site {
     pub(super) ceph: Option<Ceph>,
     pub(super) holders: Holders,
     pub(super) growth: RefCell<Growth>,
+    /// When a cable was last plugged in again.
+    pub(super) cable_was_out: Cell<Option<Instant>>,
 }
 
 impl Site {
@@ -77,8 +80,8 @@ impl Site {
             lab.with_disk(host, move |root| add_watchdog(root, timeout, Expiry::Reboots))?;
         }
         let holders = Holders::start(&lab, vec![Thing::Address(ADDRESS)])?;
-        let site =
-            Self { setup, begins_old, cluster: Cluster::of(lab, &GUESTS)?, ceph, holders, growth: RefCell::default() };
+        let (cluster, growth) = (Cluster::of(lab, &GUESTS)?, RefCell::default());
+        let site = Self { setup, begins_old, cluster, ceph, holders, growth, cable_was_out: Cell::default() };
         // A panic makes the lab keep its journals.
         site.cluster.lab.power_on().and_then(|()| site.set_up()).unwrap();
         Ok(site)
