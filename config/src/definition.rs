@@ -42,7 +42,8 @@ pub use choices::{choices, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
-    ReadyJobs, differ_only_in_disks, disk_element, known_disks, ready_block_jobs, with_file, with_known_disks,
+    ReadyJobs, differ_only_in_disks, disk_changes, disk_element, known_disks, ready_block_jobs, with_file,
+    with_known_disks,
 };
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;

@@ -76,6 +76,17 @@ pub fn known_disks(
     Some(known)
 }
 
+/// The disks that differ between two definitions, each with its backing chain as in [`disk_element`].
+#[must_use]
+pub fn disk_changes(before: &str, now: &str) -> Option<Vec<KnownDisk>> {
+    let mut disks = known_disks(Some(before), &[], now, &BTreeMap::new())?;
+    disks.retain(|disk| disk.was != disk.now);
+    for disk in &mut disks {
+        disk.element = disk_element(now, &disk.target).map(DefinitionText::from);
+    }
+    Some(disks)
+}
+
 /// The definition, updated to the disks that the domain last used. `None` if it has them already.
 ///
 /// If an administrator has changed a disk in the definition since the domain was started, that change wins.

@@ -17,7 +17,7 @@ use crate::paths::{ProbeResult, StorageProber};
 use crate::qcow2::header;
 use crate::same_storage;
 use belay_config::definition::{
-    Backing, Disk, Image, VmDefinition, known_disks, ready_block_jobs, replaced_image, with_confirmed_chains,
+    Backing, Disk, Image, VmDefinition, disk_changes, ready_block_jobs, replaced_image, with_confirmed_chains,
     with_known_disks,
 };
 use belay_proto::agent::Fault;
@@ -139,12 +139,12 @@ pub(super) fn with_newer_disks(
     persistent: &str,
     last: &[KnownDisk],
 ) -> Option<String> {
-    let mut known = known_disks(Some(xml), &[], persistent, &BTreeMap::new())?;
+    let mut known = disk_changes(xml, persistent)?;
     let file = |source: &Option<String>| source.as_ref()?.strip_prefix("file ").map(PathBuf::from);
     let chosen = |target: &str| last.iter().any(|disk| disk.target == target && disk.facts.chosen);
     known.retain(|disk| match (file(&disk.was), file(&disk.now)) {
         _ if chosen(&disk.target) => false,
-        (Some(was), Some(now)) if was != now => {
+        (Some(was), Some(now)) => {
             let on = now.clone();
             let prober = paths.clone();
             let is_newer = move || is_based_on(&prober, &now, &was) || is_newer_base(&prober, &was, &now);
@@ -336,6 +336,9 @@ mod tests {
             with_newer_disks(&paths, &domain(&other), &domain(&base), &[]).is_some(),
             "the snapshot was written back"
         );
+        let chain = "<backingStore type='file'><source file='a'><encryption format='luks'/></source></backingStore>";
+        let encrypted = domain(&other).replace("<target", &format!("{chain}<target"));
+        assert_eq!(with_newer_disks(&paths, &domain(&base), &encrypted, &[]), Some(encrypted), "with its secrets");
         let unrelated = create(folder.path(), "b", None);
         assert_eq!(with_newer_disks(&paths, &domain(&base), &domain(&unrelated), &[]), None);
     }

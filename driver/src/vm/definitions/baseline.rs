@@ -4,12 +4,11 @@
 //! is therefore a difference from the *baseline*: libvirt's own rendering of one of the cluster's versions.
 
 use super::{Definitions, same_devices_and_sizes};
-use belay_config::definition::{differ_only_in_disks, is_same_xml, known_disks, with_known_disks};
+use belay_config::definition::{differ_only_in_disks, disk_changes, is_same_xml, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::disks::KnownDisk;
 use belay_proto::{DefinitionText, ServiceName};
-use std::collections::BTreeMap;
 
 /// How many former texts and reported edits are remembered for each VM. A script may change a VM in a loop.
 const REMEMBERED: usize = 8;
@@ -45,7 +44,7 @@ impl Baseline {
 
 /// Gives an edit of the definition `before` the disks that were attached, detached or replaced between that and `now`.
 pub(super) fn with_changed_disks(edit: &DefinitionText, before: &str, now: &str) -> DefinitionText {
-    let changed = known_disks(Some(before), &[], now, &BTreeMap::new());
+    let changed = disk_changes(before, now);
     changed.and_then(|changed| with_known_disks(edit, &changed)).map_or_else(|| edit.clone(), DefinitionText::from)
 }
 
