@@ -42,8 +42,8 @@ pub(super) fn wait(context: &Context, reason: &WaitReason) -> String {
             format!("a migration left it paused on {}; unfreeze it to let Belay resume it", name(host))
         }
         WaitReason::MovedAway(host) => format!(
-            "it was migrated from {} to a host outside the cluster; migrate it back, or stop it on that host and then \
-             disable and enable it",
+            "it was migrated from {} to a host outside the cluster, or to one that failed at that moment; migrate it \
+             back, or make sure that it runs nowhere and then disable and enable it",
             name(host)
         ),
         WaitReason::HostShutsDown(host) => {

@@ -121,7 +121,8 @@ Urgent {
     VmLeftCluster "vm-left-cluster" "A VM was migrated out of the cluster" ["belay disable SERVICE"]
         "The VM was [migrated without Belay](reference/migrations.md#if-a-virsh-migration-is-interrupted), and no member of the cluster \
          reports running it. It may be running on the target, so Belay does not restart it. Migrate it back to any member. \
-         Alternatively, stop it on the target, and then disable and enable it."
+         Alternatively, stop it on the target, and then disable and enable it. Do the latter too if the target was a member that \
+         failed at that moment."
     DisabledVmRuns "disabled-vm-runs" "A disabled VM is running" ["belay enable SERVICE"]
         "The VM is disabled, but is running, usually because someone started it without Belay. Belay leaves it running, and does not \
          manage it. Stop it on that host, or enable it, so that Belay adopts it without a restart."

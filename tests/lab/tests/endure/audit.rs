@@ -32,6 +32,8 @@ pub(super) struct Excused {
     pub(super) guests: BTreeSet<String>,
     /// An edit of this VM in libvirt may wait for the administrator's decision.
     pub(super) undecided_edit: Option<String>,
+    /// `virsh migrate` may have taken this VM to a host that was lost before it could report that.
+    pub(super) unreported_arrival: Option<String>,
 }
 
 /// The facts before a round.
@@ -68,6 +70,7 @@ fn life(host: &Host) -> Result<(String, Option<i32>)> {
 /// Runs all audits. Those that wait for the cluster to recover fail after `patience`.
 pub(super) fn all(site: &Site, before: &Before, excused: &Excused, patience: Duration) -> Result<()> {
     let recovers = || {
+        excused.unreported_arrival.iter().try_for_each(|vm| eventually(patience, || runs_again(site, vm)))?;
         guests_write(site, before, patience)?;
         eventually(patience, || site.hosts().iter().try_for_each(|host| status_is_true(site, before, &status(host)?)))?;
         eventually(patience, || site.hosts().iter().try_for_each(|host| no_alarm(host, excused)))?;
@@ -97,6 +100,20 @@ fn eventually(patience: Duration, mut check: impl FnMut() -> Result<()>) -> Resu
         last.as_ref().ok().copied()
     });
     last
+}
+
+/// Fails until the VM runs, and helps if Belay thinks that it may have left the cluster. libvirt does not tell the source
+/// where a VM went. Without the target's report, a start could therefore make a second copy (S1).
+fn runs_again(site: &Site, vm: &str) -> Result<()> {
+    let host = &site.hosts()[0];
+    if site.cluster.watch.running(vm).is_some() {
+        return Ok(());
+    }
+    if status(host)?["alarm_details"].as_array().into_iter().flatten().any(|it| it["name"] == "vm-left-cluster") {
+        eprintln!("   the administrator knows that {vm} has not left the cluster");
+        host.must(&format!("belay disable {vm} && belay enable {vm}"))?;
+    }
+    anyhow::bail!("{vm} does not run")
 }
 
 /// Each disk and the virtual IP have had one user at a time, and no guest has lost a write.

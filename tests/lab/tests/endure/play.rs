@@ -153,6 +153,9 @@ fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excu
             excused.lost_hosts.extend([0, 1]);
         }
     }
+    if excused.lost_hosts.contains(&round.target) && round.operation == Operation::VirshMigrate {
+        excused.unreported_arrival = Some(vm.clone());
+    }
     if fault.ends_daemon() {
         excused.daemons.insert(victim);
     }
