@@ -58,6 +58,7 @@ fn an_installation_contains_all_files_with_their_final_paths() {
         "usr/lib/systemd/system/belay-shutdown.service",
         "usr/lib/systemd/system/belay-metrics.socket",
         "usr/lib/systemd/system/belay-metrics@.service",
+        "usr/lib/systemd/system/corosync.service.d/belay.conf",
         "usr/lib/sysusers.d/belay.conf",
         "usr/lib/tmpfiles.d/belay.conf",
         "usr/lib/firewalld/services/belay.xml",

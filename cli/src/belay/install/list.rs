@@ -70,6 +70,7 @@ const DATA: &[Embedded] = embed![
     "packaging/monitoring/alerts.yml" => "SHAREDIR/belay/",
     "systemd/belay-metrics.socket" => "UNITDIR/",
     "systemd/belay-resources.socket" => "UNITDIR/",
+    "systemd/corosync.service.d/belay.conf" => "UNITDIR/corosync.service.d/",
     "systemd/catalog/belay.catalog" => "CATALOGDIR/",
     "systemd/sysusers.d/belay.conf" => "SYSUSERSDIR/",
     "systemd/tmpfiles.d/belay.conf" => "TMPFILESDIR/",

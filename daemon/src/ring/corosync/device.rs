@@ -9,7 +9,7 @@
 
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::ring::RingId;
-use rust_corosync::{CsError, votequorum};
+use rust_corosync::{CsError, cmap, votequorum};
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{Builder, Scope};
@@ -67,6 +67,14 @@ pub(super) fn connect() -> Result<votequorum::Handle, CsError> {
     })
 }
 
+/// Blocks, or fails with `CsErrTryAgain`, while corosync synchronises a new membership.
+///
+/// A registration at that time reaches a peer before this host has introduced itself. If the peer's corosync has just
+/// started, it then fails an assertion (`sender_node != NULL` in `votequorum.c`).
+fn wait_for_membership() -> Result<(), CsError> {
+    cmap::get(&cmap::initialize(cmap::Map::Icmap)?, "totem.version").map(drop)
+}
+
 impl Poller {
     fn run(mut self, changes: &Receiver<Option<RingId>>) {
         // A daemon that was killed has left its registration behind, which would shut out any other device. Corosync
@@ -102,6 +110,7 @@ impl Poller {
         let registration = match self.registration.take() {
             Some(registration) => registration,
             None => {
+                wait_for_membership()?;
                 let handle = connect()?;
                 votequorum::qdevice_register(&handle, DEVICE_MODEL)?;
                 Registration(handle)

@@ -31,6 +31,7 @@ pub(super) enum Fault {
     CephStalls(Duration),
     /// The system disk.
     FullDisk(Duration),
+    KillCorosync,
     KillDaemon,
     KillAgent,
     KillLibvirt,
@@ -39,8 +40,8 @@ pub(super) enum Fault {
 }
 
 use Fault::{
-    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, FullDisk, KillAgent, KillDaemon,
-    KillLibvirt, KillQemu, PowerCut, RestartUnit, Storage,
+    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, FullDisk, KillAgent, KillCorosync,
+    KillDaemon, KillLibvirt, KillQemu, PowerCut, RestartUnit, Storage,
 };
 
 impl Fault {
@@ -48,7 +49,7 @@ impl Fault {
         let time = Duration::from_millis(dice.one_of(&TIMEOUTS_MS) - NEAR_MS) + dice.millis(2 * NEAR_MS);
         let outages =
             [PowerCut(time), Freeze(time), Cable(time), CableAndSlowBmc(time), CableAndStorage(time), Storage(time)];
-        let programs = [KillDaemon, KillDaemon, KillAgent, KillLibvirt, KillLibvirt, KillQemu];
+        let programs = [KillCorosync, KillDaemon, KillDaemon, KillAgent, KillLibvirt, KillLibvirt, KillQemu];
         let restarts = ["belayd", "corosync", "libvirtd"].map(RestartUnit);
         // The hosts on Ceph have no second way to be fenced.
         let special = if setup == Setup::Ceph { CephStalls(time) } else { Blackout };
@@ -68,7 +69,7 @@ impl Fault {
             | FullDisk(time) => time,
             // Longer than the watchdog and `ride_out` together.
             Blackout => Duration::from_secs(135),
-            KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => Duration::ZERO,
+            KillCorosync | KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => Duration::ZERO,
         }
     }
 
@@ -78,7 +79,8 @@ impl Fault {
             PowerCut(_) | Blackout => true,
             Freeze(_) | CableAndStorage(_) => lasted > HARMLESS_SILENCE,
             Cable(_) | CableAndSlowBmc(_) | Storage(_) => lasted > HARMLESS_OUTAGE,
-            CephStalls(_) | FullDisk(_) | KillDaemon | KillAgent | KillLibvirt | KillQemu | RestartUnit(_) => false,
+            CephStalls(_) | FullDisk(_) | KillCorosync | KillDaemon | KillAgent | KillLibvirt | KillQemu
+            | RestartUnit(_) => false,
         }
     }
 
@@ -92,6 +94,7 @@ impl Fault {
         match self {
             PowerCut(_) => host.power_cut()?,
             Blackout => host.silence_bmc(true).and_then(|()| host.power_cut())?,
+            KillCorosync => type_there("systemctl kill --kill-whom=main --signal=KILL corosync"),
             KillDaemon => type_there("systemctl kill --kill-whom=main --signal=KILL belayd"),
             KillAgent => type_there("pkill -KILL --parent $(systemctl show -P MainPID belayd) belay-agent"),
             KillLibvirt => type_there("systemctl kill --kill-whom=main --signal=KILL libvirtd"),

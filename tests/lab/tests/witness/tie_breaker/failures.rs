@@ -83,3 +83,15 @@ pub(super) fn killed_winner(cluster: &Cluster) -> Result<()> {
         .map(drop)
         .with_context(flags)
 }
+
+pub(super) fn corosync_crashes(cluster: &Cluster) -> Result<()> {
+    for host in hosts(cluster)? {
+        let boot_id = || host.must("cat /proc/sys/kernel/random/boot_id");
+        let before = boot_id()?;
+        host.must("systemctl kill --kill-whom=main --signal=ABRT corosync")?;
+        shows(host, "systemctl show --property=NRestarts corosync", "=1")?;
+        settled(cluster)?;
+        ensure!(boot_id()? == before, "{} has booted", host.name);
+    }
+    Ok(())
+}

@@ -29,6 +29,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("an outdated host takes over, but not beside a host that writes", outdated::takes_over)
         .scene("a host loses power together with its BMC, and then the witness hangs", failures::dead_bmc)
         .scene("the vote of a daemon that was killed does not stay with corosync", failures::killed_winner)
+        .scene("a crash of corosync costs no guest", failures::corosync_crashes)
         .scene("two_node returns without restarting a guest", changes::turn_off);
     let upkeep = suite("tie_breaker_changes", || boot_hosts("debug", 2))
         .step("the hosts are split while the vote is turned on and off", changes::splits_meanwhile)
