@@ -615,6 +615,8 @@ pub enum Observation {
     LinkIsBack,
     /// Something has happened to a lock on one of its disks. The epoch does not matter.
     DiskLock(LockNews),
+    /// Like `Running`, for an extra copy whose guest has been paused since a migration that libvirt has abandoned.
+    HaltedCopy,
     /// libvirt could not start its QEMU: on this host, or during a migration on the target.
     QemuDidNotStart {
         /// libvirt's error.

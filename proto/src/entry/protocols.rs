@@ -47,7 +47,7 @@ crate::since! {
             Unmanaged { version, found };
         V0_3: Health { hang, screenshot }, Transfers(transfer), Switched { pause }, UnmanagedProgram { found; V0_4: holds_starts }, LinkIsBack;
         V0_4: DiskLock(news), ProgramPasses, UncleanStop { reason }, Converges, CpuModel(cpu), Unmigratable(why);
-        V0_5: QemuDidNotStart { error };
+        V0_5: QemuDidNotStart { error }, HaltedCopy;
     }
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; V0_5: is_unconfirmed; }
@@ -99,6 +99,7 @@ impl EntryPayload {
                     seen: Observation::Gone { why: why @ (GoneReason::Interrupted | GoneReason::Halted) },
                     ..
                 } => *why = GoneReason::Migrated,
+                Self::Observation { seen: seen @ Observation::HaltedCopy, .. } => *seen = Observation::Running,
                 Self::Observation { seen: seen @ Observation::Panicked { restarted: true }, .. } => {
                     *seen = Observation::Rebooted
                 }

@@ -8,7 +8,7 @@ use super::hypervisor::Hypervisor;
 use super::review::must_not_run;
 use super::{DomainMonitor, Settings, managed, service_of};
 use belay_engine::mutant::{self, Mutant};
-use belay_proto::entry::EntryPayload;
+use belay_proto::entry::{EntryPayload, Observation};
 use std::collections::BTreeSet;
 
 impl DomainMonitor {
@@ -55,5 +55,9 @@ impl DomainMonitor {
         (self.inventory_due, self.to_review) = (None, None);
         let (kind, boot) = (kind.clone(), boot.clone());
         self.reports.push_back(EntryPayload::Inventory { kind, boot, running: running.into_iter().collect() });
+        // An inventory has only names, so the cluster would take these for second writers.
+        let halted = self.services.iter().filter(|(_, watched)| watched.has_halted_stray());
+        let halted = halted.filter_map(|(service, _)| self.assignments.services.get(service));
+        self.reports.extend(halted.map(|assigned| super::observation(assigned, Observation::HaltedCopy)));
     }
 }

@@ -61,6 +61,7 @@ struct ReportedGone {
 struct Stray {
     epoch: OwnershipEpoch,
     pid: Option<u32>,
+    is_halted: bool,
     tell_at: Moment,
     reported: bool,
 }
@@ -68,6 +69,10 @@ struct Stray {
 impl WatchedService {
     pub(super) fn stray_report_due(&self) -> Option<Moment> {
         self.stray.as_ref().filter(|stray| !stray.reported).map(|stray| stray.tell_at)
+    }
+
+    pub(super) fn has_halted_stray(&self) -> bool {
+        self.stray.as_ref().is_some_and(|stray| stray.is_halted)
     }
 
     /// Whether the domain should run here: the state says so, or will when it receives this host's report.
@@ -138,11 +143,14 @@ impl DomainMonitor {
             }
             return;
         }
-        let same =
-            |stray: &Stray| stray.epoch == assigned.epoch && (stray.pid == pid || stray.pid.is_none() || pid.is_none());
+        let is_halted = outgoing == Some(OutgoingMigration::GivenUp);
+        let same = |stray: &Stray| {
+            (stray.epoch, stray.is_halted) == (assigned.epoch, is_halted)
+                && (stray.pid == pid || stray.pid.is_none() || pid.is_none())
+        };
         if !watched.stray.as_ref().is_some_and(same) {
             let tell_at = now + if received { OWNER_REPORTS_WITHIN } else { self.settings.settle };
-            watched.stray = Some(Stray { epoch: assigned.epoch, pid, tell_at, reported: false });
+            watched.stray = Some(Stray { epoch: assigned.epoch, pid, is_halted, tell_at, reported: false });
             self.strays.insert(assigned.service.clone());
         }
     }
@@ -393,7 +401,8 @@ impl DomainMonitor {
             if let Some(stray) = watched.stray.as_mut().filter(|stray| !stray.reported && stray.tell_at <= now) {
                 stray.reported = true;
                 watched.reported_copy = true;
-                self.reports.push_back(observation(assigned, Observation::Running));
+                let seen = if stray.is_halted { Observation::HaltedCopy } else { Observation::Running };
+                self.reports.push_back(observation(assigned, seen));
             }
         }
     }

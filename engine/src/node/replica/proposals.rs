@@ -96,7 +96,9 @@ impl Proposals {
                 ..
             } => true,
             // If a report that the VM is gone is still queued, the report that it is running again must follow it.
-            EntryPayload::Observation { seen: Observation::Running, service, .. } => self.end_is_unconfirmed(service),
+            EntryPayload::Observation { seen: Observation::Running | Observation::HaltedCopy, service, .. } => {
+                self.end_is_unconfirmed(service)
+            }
             _ => false,
         }
     }

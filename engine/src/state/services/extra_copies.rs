@@ -41,6 +41,8 @@ impl ManagedService<'_> {
     /// A host reports that the service is running there. See the table in the module's description.
     pub(in crate::state) fn found_on(&mut self, from: NodeId) {
         let known = self.record.extra_copies.get(&from).copied();
+        // That was said about an earlier copy.
+        self.record.halted_copy.take_if(|host| *host == from && known.is_none());
         if self.membership.is_cut_off(from) && !self.record.phase.may_run_on(from) && !self.record.frozen {
             if known != Some(ExtraCopy::BeingStopped) {
                 self.note_extra_copy(from, ExtraCopy::BeingStopped, CUT_OFF);
@@ -170,15 +172,19 @@ impl ManagedService<'_> {
         self.record.change_copies(ExtraCopy::AskingOwner, fate);
         self.note_two_copies(owner);
         self.record.decided = self.context.index;
-        let text = format!("runs on {}; the second copy on {} {words}", self.host_name(owner), self.host_name(other));
-        self.observe(other, EventName::RunsTwice, text, Cause::Before);
+        let (name, copy) = match self.record.halted_copy == Some(other) {
+            true => (EventName::CopyFound, "the paused process that a migration has left"),
+            false => (EventName::RunsTwice, "the second copy"),
+        };
+        let text = format!("runs on {}; {copy} on {} {words}", self.host_name(owner), self.host_name(other));
+        self.observe(other, name, text, Cause::Before);
     }
 
     /// Raises the alarm that a VM has run twice. It outlasts the extra copy, because the damage to the disks does too.
-    /// Copies on hosts that are cut off from the storage cannot write, and are not counted.
+    /// A copy does not count if it cannot write, because its host is cut off from the storage or its guest is halted.
     pub(super) fn note_two_copies(&mut self, owner: NodeId) {
-        let writers =
-            Vec::from_iter(self.record.extra_copies.keys().copied().filter(|host| !self.membership.is_cut_off(*host)));
+        let can_write = |host: &NodeId| !self.membership.is_cut_off(*host) && self.record.halted_copy != Some(*host);
+        let writers = Vec::from_iter(self.record.extra_copies.keys().copied().filter(can_write));
         if !writers.is_empty()
             && !self.name.is_resource_group()
             && self.context.has(FeatureGate::FalseProofsAreRemembered)

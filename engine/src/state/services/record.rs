@@ -157,6 +157,9 @@ pub struct ServiceRecord {
     pub queue: Vec<RequestId>,
     /// Copies seen on other hosts.
     pub extra_copies: BTreeMap<NodeId, ExtraCopy>,
+    /// The host whose extra copy is only what a migration has left behind, with a paused guest that writes nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub halted_copy: Option<NodeId>,
     /// The hosts on which a VM has run at the same time, until an administrator clears the alarm about that.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ran_twice_on: BTreeSet<NodeId>,
@@ -429,5 +432,6 @@ belay_proto::since! {
         SERVICES: resource_group;
         V0_3: uuid, stop_retry, guest, transfer, moved, has_host_device;
         V0_4: ran_twice_on, stop_is_optional, claims, refused_claim, unmigratable, guest_cpu;
+        V0_5: halted_copy;
     }
 }

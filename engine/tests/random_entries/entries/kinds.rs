@@ -129,7 +129,7 @@ pub(crate) fn kind(what: &EntryPayload) -> &'static str {
             | Observation::CpuModel(_)
             | Observation::Unmigratable(_) => "transfers",
             Observation::Switched { .. } => "switched",
-            Observation::Running => "running",
+            Observation::Running | Observation::HaltedCopy => "running",
             Observation::Paused { .. } => "paused",
             Observation::Resumed => "resumed",
             Observation::Rebooted => "rebooted",

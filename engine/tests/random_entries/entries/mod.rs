@@ -448,6 +448,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             1 => Observation::Gone { why: GoneReason::GuestShutdown },
             2 => Observation::Gone { why: GoneReason::Missing },
             3 => Observation::Gone { why: GoneReason::Migrated },
+            4 if self.dice.once_in(4) => Observation::HaltedCopy,
             4 => Observation::Running,
             5 => Observation::Paused { why: self.text().into() },
             6 => Observation::Resumed,
