@@ -176,25 +176,21 @@ impl Pidfd {
         Ok(pidfd_send_signal(&self.handle, Signal::KILL)?)
     }
 
-    /// Duplicates the sockets of the process into this one. An option that is set on a duplicate applies to both.
+    /// Duplicates the sockets of the process into this one, one at a time, because it may have any number of them. An option
+    /// that is set on a duplicate applies to both.
     ///
     /// # Errors
     /// When this process may not trace the other one, or the kernel is older than 5.6.
-    pub fn sockets(&self) -> io::Result<Vec<OwnedFd>> {
-        let mut sockets = Vec::new();
-        for entry in fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten() {
+    pub fn sockets(&self) -> io::Result<impl Iterator<Item = io::Result<OwnedFd>>> {
+        Ok(fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten().filter_map(|entry| {
             // Files are never duplicated, because closing one can block on its storage.
-            let is_socket =
-                fs::read_link(entry.path()).is_ok_and(|to| to.as_os_str().as_bytes().starts_with(b"socket:"));
-            let number = entry.file_name().to_str().and_then(|name| name.parse().ok());
-            let (true, Some(number)) = (is_socket, number) else { continue };
-            match pidfd_getfd(&self.handle, number, PidfdGetfdFlags::empty()) {
+            fs::read_link(entry.path()).ok().filter(|to| to.as_os_str().as_bytes().starts_with(b"socket:"))?;
+            match pidfd_getfd(&self.handle, entry.file_name().to_str()?.parse().ok()?, PidfdGetfdFlags::empty()) {
                 // The process has closed it meanwhile.
-                Err(rustix::io::Errno::BADF) => {}
-                socket => sockets.push(socket?),
+                Err(rustix::io::Errno::BADF) => None,
+                socket => Some(socket.map_err(io::Error::from)),
             }
-        }
-        Ok(sockets)
+        }))
     }
 
     /// Whether the process has exited. That includes a zombie, which holds no memory, files or locks.

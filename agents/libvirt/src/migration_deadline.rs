@@ -13,9 +13,10 @@
 use crate::emulators::{Emulators, domain_status};
 use crate::log::log;
 use crate::threads::spawn;
-use nix::sys::socket::{getsockopt, setsockopt, sockopt};
+use nix::sys::socket::{SockType, getsockopt, setsockopt, sockopt};
 use std::io;
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// A connection fails once the target has taken nothing for this long.
@@ -44,11 +45,15 @@ pub(crate) fn set(emulators: &Emulators, name: &str) {
         return;
     }
     let ports = belay_system::migration_ports::range();
-    let is_of_migration = |socket: &TcpStream| socket.peer_addr().is_ok_and(|peer| ports.contains(&peer.port()));
-    let limit_all = |sockets: Vec<_>| {
-        sockets.into_iter().map(TcpStream::from).filter(is_of_migration).try_for_each(|socket| limit(&socket))
+    let is_of_migration = |socket: &TcpStream| {
+        socket.peer_addr().is_ok_and(|peer| ports.contains(&peer.port()))
+            && getsockopt(socket, sockopt::SockType) == Ok(SockType::Stream)
     };
-    if let Err(error) = emulator.process.sockets().and_then(limit_all) {
+    let limit_one = |socket: io::Result<OwnedFd>| {
+        let socket = TcpStream::from(socket?);
+        if is_of_migration(&socket) { limit(&socket) } else { Ok(()) }
+    };
+    if let Err(error) = emulator.process.sockets().and_then(|mut sockets| sockets.try_for_each(limit_one)) {
         log!("warning: if its target has vanished, the migration of {name} can block for 15 minutes: {error}");
     }
 }

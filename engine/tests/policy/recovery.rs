@@ -157,6 +157,19 @@ fn a_restart_in_place_waits_until_the_second_copy_is_destroyed() {
 }
 
 #[test]
+fn a_halted_copy_counts_as_a_second_writer_once_it_is_resumed() {
+    use belay_proto::entry::{EntryPayload, Observation};
+    let mut cluster = Cluster::new().started_on(ONE);
+    let epoch = cluster.record().epoch;
+    let sees = |seen| EntryPayload::Observation { service: a(), epoch, seen };
+    cluster.apply(TWO, sees(Observation::HaltedCopy));
+    cluster.ends(ONE, WorkOutcome::Looked { running: true });
+    assert!(cluster.record().ran_twice_on.is_empty());
+    cluster.apply(TWO, sees(Observation::Running));
+    assert_eq!(cluster.record().ran_twice_on, [ONE, TWO].into());
+}
+
+#[test]
 fn a_restart_in_place_waits_for_a_copy_that_may_be_left_elsewhere() {
     use belay_proto::entry::{EntryPayload, Observation};
     let mut cluster = Cluster::new().started_on(ONE);

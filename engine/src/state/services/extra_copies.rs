@@ -41,8 +41,8 @@ impl ManagedService<'_> {
     /// A host reports that the service is running there. See the table in the module's description.
     pub(in crate::state) fn found_on(&mut self, from: NodeId) {
         let known = self.record.extra_copies.get(&from).copied();
-        // That was said about an earlier copy.
-        self.record.halted_copy.take_if(|host| *host == from && known.is_none());
+        // If the copy is still halted, its host says so again.
+        self.record.halted_copy.take_if(|host| *host == from);
         if self.membership.is_cut_off(from) && !self.record.phase.may_run_on(from) && !self.record.frozen {
             if known != Some(ExtraCopy::BeingStopped) {
                 self.note_extra_copy(from, ExtraCopy::BeingStopped, CUT_OFF);
@@ -94,6 +94,25 @@ impl ManagedService<'_> {
             Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. } | Phase::Failed { .. } => {
                 self.note_extra_copy(from, ExtraCopy::Tolerated, "while its owner is busy with it");
             }
+        }
+    }
+
+    /// Like [`Self::found_on`], for a copy that is known not to be halted.
+    pub(super) fn found_running_on(&mut self, from: NodeId) {
+        let was_halted = self.record.halted_copy == Some(from);
+        let was_judged = self.record.extra_copies.get(&from).is_some_and(|copy| *copy != ExtraCopy::AskingOwner);
+        self.found_on(from);
+        // Somebody has resumed it after the owner had confirmed its own copy.
+        if let (true, Phase::Started { owner }) = (was_halted && was_judged, &self.record.phase) {
+            self.note_two_copies(*owner);
+        }
+    }
+
+    /// Like [`Self::found_on`], for a copy that a migration has left paused.
+    pub(super) fn found_halted_on(&mut self, from: NodeId) {
+        self.found_on(from);
+        if self.record.extra_copies.contains_key(&from) {
+            self.record.halted_copy = Some(from);
         }
     }
 

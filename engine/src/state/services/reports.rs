@@ -209,16 +209,8 @@ impl ManagedService<'_> {
             // A host that counts as down but was only cut off from its storage can still report. Ignore what it says
             // about resource groups, because it could not be told to stop anything.
             _ if stops_in_part && matches!(self.membership.node_state(from), Some(NodeState::Down(_))) => {}
-            Observation::Running => {
-                self.record.halted_copy.take_if(|host| *host == from);
-                self.found_on(from);
-            }
-            Observation::HaltedCopy => {
-                self.found_on(from);
-                if self.record.extra_copies.contains_key(&from) {
-                    self.record.halted_copy = Some(from);
-                }
-            }
+            Observation::Running => self.found_running_on(from),
+            Observation::HaltedCopy => self.found_halted_on(from),
             // An extra copy has no epoch of its own, so a report that it is gone is accepted in any epoch.
             Observation::Gone { why } if self.record.extra_copies.contains_key(&from) => {
                 if why.may_run_elsewhere() {

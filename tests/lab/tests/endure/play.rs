@@ -153,6 +153,10 @@ fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excu
             excused.lost_hosts.extend([0, 1]);
         }
     }
+    // A lost host without VMs is fenced at once, so that its services recover.
+    if matches!(fault, Fault::Freeze(_) | Fault::Cable(_) | Fault::CableAndSlowBmc(_) | Fault::CableAndStorage(_)) {
+        excused.rebooted_hosts.insert(victim);
+    }
     if excused.lost_hosts.contains(&round.target) && round.operation == Operation::VirshMigrate {
         excused.unreported_arrival = Some(vm.clone());
     }
