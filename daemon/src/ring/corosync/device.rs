@@ -9,7 +9,7 @@
 
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::ring::RingId;
-use rust_corosync::{CsError, cmap, votequorum};
+use rust_corosync::{CsError, cfg, votequorum};
 use std::io;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{Builder, Scope};
@@ -67,12 +67,13 @@ pub(super) fn connect() -> Result<votequorum::Handle, CsError> {
     })
 }
 
-/// Blocks, or fails with `CsErrTryAgain`, while corosync synchronises a new membership.
+/// Fails with `CsErrTryAgain` while corosync synchronises a new membership.
 ///
 /// A registration at that time reaches a peer before this host has introduced itself. If the peer's corosync has just
 /// started, it then fails an assertion (`sender_node != NULL` in `votequorum.c`).
-fn wait_for_membership() -> Result<(), CsError> {
-    cmap::get(&cmap::initialize(cmap::Map::Icmap)?, "totem.version").map(drop)
+fn ensure_synchronised() -> Result<(), CsError> {
+    // This call does nothing on a new handle, but unlike those of cmap and votequorum it is subject to flow control.
+    cfg::track_stop(&cfg::initialize(&cfg::Callbacks { corosync_cfg_shutdown_callback_fn: None })?)
 }
 
 impl Poller {
@@ -110,8 +111,8 @@ impl Poller {
         let registration = match self.registration.take() {
             Some(registration) => registration,
             None => {
-                wait_for_membership()?;
                 let handle = connect()?;
+                ensure_synchronised()?;
                 votequorum::qdevice_register(&handle, DEVICE_MODEL)?;
                 Registration(handle)
             }
