@@ -13,7 +13,9 @@
 use crate::emulators::{Emulators, domain_status};
 use crate::log::log;
 use crate::threads::spawn;
+use belay_system::process::Pidfd;
 use nix::sys::socket::{SockType, getsockopt, setsockopt, sockopt};
+use std::collections::BTreeSet;
 use std::io;
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 /// A connection fails once the target has taken nothing for this long.
 const SILENCE_MS: u32 = 10_000;
-/// An ordinary final pause is over by then, and libvirt has noted it if the migration has switched to post-copy.
+/// An ordinary final pause is over by then.
 const PAUSE_IS_LONG: Duration = Duration::from_secs(2);
 
 /// Sets the deadline if the domain, which may just have been paused for a migration, stays paused.
@@ -37,25 +39,35 @@ pub(crate) fn set_if_pause_lasts(emulators: &Emulators, name: &str) {
     }
 }
 
-/// Sets the deadline, unless the migration is in post-copy. The guest then runs on the target already, and needs these
+/// Sets the deadline, unless the migration may use post-copy. The guest then runs on the target already, and needs these
 /// connections to survive an outage.
 pub(crate) fn set(emulators: &Emulators, name: &str) {
     let (Some(emulator), Some(status)) = (emulators.named(name), emulators.status(name)) else { return };
-    if domain_status(&status).is_none_or(|tag| tag.contains("reason='post-copy")) {
-        return;
-    }
-    let ports = belay_system::migration_ports::range();
-    let is_of_migration = |socket: &TcpStream| {
-        socket.peer_addr().is_ok_and(|peer| ports.contains(&peer.port()))
-            && getsockopt(socket, sockopt::SockType) == Ok(SockType::Stream)
-    };
-    let limit_one = |socket: io::Result<OwnedFd>| {
-        let socket = TcpStream::from(socket?);
-        if is_of_migration(&socket) { limit(&socket) } else { Ok(()) }
-    };
-    if let Err(error) = emulator.process.sockets().and_then(|mut sockets| sockets.try_for_each(limit_one)) {
+    if !may_use_post_copy(&status)
+        && let Err(error) = limit_connections(&emulator.process)
+    {
         log!("warning: if its target has vanished, the migration of {name} can block for 15 minutes: {error}");
     }
+}
+
+fn limit_connections(qemu: &Pidfd) -> io::Result<()> {
+    let streams = || {
+        let is_stream = |socket: &OwnedFd| getsockopt(socket, sockopt::SockType) == Ok(SockType::Stream);
+        let streams = qemu.sockets()?.filter(move |socket| socket.as_ref().map_or(true, is_stream));
+        io::Result::Ok(streams.map(|socket| socket.map(TcpStream::from)))
+    };
+    let own_port = |socket: &TcpStream| socket.local_addr().ok().map(|address| address.port());
+    // The client of a console may have a port in the range of migrations too, but QEMU has accepted that connection.
+    let listeners = streams()?.flatten().filter(|socket| getsockopt(socket, sockopt::AcceptConn) == Ok(true));
+    let served = BTreeSet::from_iter(listeners.map(|socket| own_port(&socket)));
+    let ports = belay_system::migration_ports::range();
+    for socket in streams()? {
+        let socket = socket?;
+        if socket.peer_addr().is_ok_and(|peer| ports.contains(&peer.port())) && !served.contains(&own_port(&socket)) {
+            limit(&socket)?;
+        }
+    }
+    Ok(())
 }
 
 fn limit(socket: &TcpStream) -> io::Result<()> {
@@ -70,7 +82,39 @@ fn limit(socket: &TcpStream) -> io::Result<()> {
     Ok(setsockopt(socket, sockopt::KeepAlive, &true)?)
 }
 
+/// The attributes of the domain's job in libvirt's status file.
+fn job(status: &str) -> &str {
+    let before_definition = status.split("<domain ").next().unwrap_or_default();
+    before_definition.split_once("<job ").and_then(|(_, rest)| rest.split('>').next()).unwrap_or_default()
+}
+
 fn is_in_final_pause(status: &str) -> bool {
-    let jobs = status.split("<domain ").next().unwrap_or_default();
-    domain_status(status).is_some_and(|tag| tag.contains("state='paused'")) && jobs.contains("async='migration out'")
+    domain_status(status).is_some_and(|tag| tag.contains("state='paused'"))
+        && job(status).contains("async='migration out'")
+}
+
+/// The state shows post-copy only after the final pause, so this reads the flags with which the migration was started.
+fn may_use_post_copy(status: &str) -> bool {
+    let flags = job(status).split_once("flags='0x").and_then(|(_, rest)| rest.split('\'').next());
+    flags
+        .and_then(|flags| u32::from_str_radix(flags, 16).ok())
+        .is_some_and(|it| it & virt_sys::VIR_MIGRATE_POSTCOPY != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_flags_of_the_job_tell_of_post_copy() {
+        let status = |flags| {
+            format!(
+                "<!-- -->\n<domstatus state='paused' reason='migration'>\n  \
+                 <job type='none' async='migration out' phase='perform3' flags='{flags}'>\n  </job>\n  \
+                 <domain type='kvm'><metadata><job flags='0x8000'/></metadata></domain>"
+            )
+        };
+        assert!(is_in_final_pause(&status("0x3")) && !may_use_post_copy(&status("0x3")));
+        assert!(may_use_post_copy(&status("0x8003")));
+    }
 }
