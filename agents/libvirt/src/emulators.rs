@@ -78,6 +78,11 @@ impl Emulators {
         fs::read_to_string(self.run_dir.as_deref()?.join(format!("{name}.xml"))).ok()
     }
 
+    /// When the domain's process was started.
+    pub(crate) fn started(&self, name: &str) -> Option<SystemTime> {
+        self.run_dir.as_deref()?.join(format!("{}.pid", in_file_name(name))).metadata().ok()?.modified().ok()
+    }
+
     /// When libvirt last wrote the status file, which it does for each change of a disk and for each backup or block
     /// job.
     pub(crate) fn status_written(&self, name: &str) -> Option<SystemTime> {

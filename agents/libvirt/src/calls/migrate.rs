@@ -71,6 +71,9 @@ pub(super) fn migrate(
     if let Some(job) = foreign_job(&session, &active.domain)? {
         return Ok(Answer::Busy(job));
     }
+    if restore_metadata::awaits_report(context, name, target.snapshots) {
+        return Ok(Answer::Busy(ForeignJob::Snapshot));
+    }
     let hung_image = |connect: &Connect| Ok(hung_image::find(connect, &context.domains, &context.paths, name));
     if let Some(path) = session.ask("looking its disks up", hung_image)? {
         return Err(failed(format!(

@@ -15,8 +15,12 @@ use belay_proto::agent::{Answer, Fault};
 use belay_proto::local_state::{LocalStateItem, Part};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 use virt::domain::Domain;
 use virt::error::Error;
+
+/// The cluster hears of a snapshot within this time. If it lacks an older one, waiting does not help.
+const REPORTED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The cluster's copy of a domain's local state.
 type ClusterCopy = BTreeMap<Part, LocalStateItem>;
@@ -31,7 +35,8 @@ pub(super) fn restore(
     let active = session.require_running(name)?;
     // A remote or test hypervisor keeps no files on this machine, so the agent has no metadata to compare.
     let Some(local_state) = &context.domains.local_state else { return Ok(Answer::PutBack) };
-    let differences = local_state.differences(name, cluster_copy).map_err(failed)?;
+    let started = context.domains.emulators.started(name).unwrap_or_else(SystemTime::now);
+    let differences = local_state.differences(name, cluster_copy, started).map_err(failed)?;
     let done = open_call.in_libvirt("defining its snapshots", || apply_differences(&active.domain, &differences))?;
     // Send the new metadata before the answer. Otherwise the daemon would report the old lists to the cluster.
     local_state.report_snapshots_and_checkpoints(name);
@@ -64,6 +69,12 @@ fn redefine_as(domain: &Domain, metadata: &Metadata, xml: &str) -> Result<(), Er
     }
     let current = if metadata.current { virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT } else { 0 };
     domain.create_snapshot_xml(xml, virt_sys::VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE | current).map(drop)
+}
+
+/// Whether a migration has to wait until the cluster has heard of a snapshot that was just made.
+pub(super) fn awaits_report(context: &Context, name: &str, cluster_copy: Option<&LocalStateItem>) -> bool {
+    let files = context.domains.local_state.as_ref();
+    files.is_some_and(|files| files.has_new_snapshot(name, cluster_copy, SystemTime::now() - REPORTED_WITHIN))
 }
 
 /// Deletes the metadata of a domain's snapshots before a migration. Fails unless the cluster's copy is up to

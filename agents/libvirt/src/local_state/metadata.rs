@@ -6,6 +6,7 @@ use super::files::{Files, pack, unpack};
 use super::reading::read_metadata;
 use belay_proto::local_state::{LocalStateItem, Part};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A snapshot or a checkpoint that has to be redefined in libvirt.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,10 +28,13 @@ pub(crate) struct Differences {
 }
 
 impl LocalStateFiles {
+    /// The domain has been running on this host since `started`. An entry that was made since then cannot have been
+    /// deleted elsewhere, so it stays, although the cluster has not heard of it yet.
     pub(crate) fn differences(
         &self,
         name: &str,
         carried: &BTreeMap<Part, LocalStateItem>,
+        started: SystemTime,
     ) -> Result<Differences, String> {
         let mut differences = Differences::default();
         for part in [Part::Snapshots, Part::Checkpoints] {
@@ -39,10 +43,14 @@ impl LocalStateFiles {
                 None => Files::new(),
             };
             let present = read_metadata(&self.folders, name, part)?;
-            let stale = present.keys().filter(|file| !wanted.contains_key(*file));
-            differences.stale.extend(stale.filter_map(|file| Some((part, file.strip_suffix(".xml")?.to_owned()))));
+            let unknown = present.iter().filter(|(file, _)| !wanted.contains_key(*file));
+            let (new, stale): (Vec<_>, Vec<_>) = unknown.partition(|(_, xml)| is_made_since(xml, started));
+            let stale = stale.into_iter().filter_map(|(file, _)| Some((part, file.strip_suffix(".xml")?.to_owned())));
+            differences.stale.extend(stale);
             wanted.retain(|file, content| present.get(file) != Some(content));
-            differences.missing.extend(in_order(part, &wanted));
+            // A new snapshot remains the current one.
+            let missing = in_order(part, &wanted).into_iter();
+            differences.missing.extend(missing.map(|it| Metadata { current: it.current && new.is_empty(), ..it }));
         }
         Ok(differences)
     }
@@ -56,11 +64,24 @@ impl LocalStateFiles {
         [Part::Snapshots, Part::Checkpoints].into_iter().filter_map(list).collect()
     }
 
+    /// Whether the domain has a snapshot that was made since `time`, and that `cluster_copy` lacks.
+    pub(crate) fn has_new_snapshot(&self, name: &str, cluster_copy: Option<&LocalStateItem>, time: SystemTime) -> bool {
+        let known = cluster_copy.and_then(|copy| unpack(copy.files.as_ref().ok()?).ok()).unwrap_or_default();
+        let present = read_metadata(&self.folders, name, Part::Snapshots).unwrap_or_default();
+        present.iter().any(|(file, xml)| !known.contains_key(file) && is_made_since(xml, time))
+    }
+
     /// Whether `cluster_copy` is exactly the snapshot metadata that libvirt has for the domain.
     pub(crate) fn snapshots_match(&self, name: &str, cluster_copy: &LocalStateItem) -> bool {
         let cluster_copy = cluster_copy.files.as_ref().ok().and_then(|files| unpack(files).ok());
         read_metadata(&self.folders, name, Part::Snapshots).is_ok_and(|present| Some(present) == cluster_copy)
     }
+}
+
+/// libvirt notes the time in whole seconds.
+fn is_made_since(xml: &[u8], time: SystemTime) -> bool {
+    let made = child_text(&String::from_utf8_lossy(xml), "creationTime").and_then(|made| made.parse::<u64>().ok());
+    made.zip(time.duration_since(UNIX_EPOCH).ok()).is_some_and(|(made, time)| made >= time.as_secs())
 }
 
 /// Sorts the metadata topologically, so that each parent is redefined before its children.

@@ -53,6 +53,22 @@ pub(super) fn survive(cluster: &Cluster) -> Result<()> {
     vm.remove(second)
 }
 
+pub(super) fn snapshot_and_migrate(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "snap1", 12)?);
+    vm.add(first, "")?;
+    let mut names = Vec::new();
+    for (name, from, to) in [("s1", first, second), ("s2", second, first), ("s3", first, second)] {
+        from.must(&format!(
+            "virsh snapshot-create-as snap1 {name} --disk-only && belay migrate snap1 --to {}",
+            to.name
+        ))?;
+        names.push(name);
+        shows(to, "virsh snapshot-list snap1 --name", &names.join(" "))?;
+        shows(to, "virsh snapshot-current snap1 --name", name)?;
+    }
+    vm.remove(second)
+}
+
 pub(super) fn revert_and_rename(cluster: &Cluster) -> Result<()> {
     expect::boots(&["old1"]);
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "old1", 2)?);
