@@ -128,7 +128,7 @@ slow-tests: ## the scenes of the lab that mostly wait, and those that test the l
 	$(LAB) --ignored slow_reboot/
 	$(LAB) --ignored slow_witness/
 endure: ## random operations and faults on real hosts, audited after each round (SETUP=hosts MINUTES=60; CI does not run it)
-## SETUP: hosts, pair or ceph. SEED=5: these rounds instead of new ones. FROM=17 ROUNDS=1: only that one. UPGRADE=1: begin with the last release
+## SETUP: hosts, pair or ceph. SEED=5: these rounds instead of new ones. FROM=17 ROUNDS=1: only that one of them. UPGRADE=1: begin with the last release
 	@packaging/install-prerequisites storage
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	tests/lab/system trixie

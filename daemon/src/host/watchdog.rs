@@ -27,7 +27,7 @@ fn check_virtual_host(host: &Host, device: &Path) -> Option<Finding> {
     device.metadata().ok().filter(|file| file.file_type().is_char_device())?;
     host.output(&["systemd-detect-virt", "--vm"])?;
     let text = "it is a virtual machine, and its watchdog stops while it is paused, so its VMs can run twice after a pause: \
-                fence it through its hypervisor instead (see docs/watchdog.md)";
+                fence it through its hypervisor instead (see docs/how-to/watchdog.md)";
     Some(Finding::new(FindingKind::Watchdog, text.to_owned()))
 }
 
@@ -46,14 +46,19 @@ fn evaluate(device: &Path, sys: &Path, processes: &Path) -> Option<Finding> {
         return None;
     }
     let users: Vec<String> = users.into_iter().collect();
-    finding(format!("its watchdog is in use by {}, so Belay cannot use it: see docs/watchdog.md", users.join(", ")))
+    finding(format!(
+        "its watchdog is in use by {}, so Belay cannot use it: see docs/how-to/watchdog.md",
+        users.join(", ")
+    ))
 }
 
 /// The names of the programs that have the device open.
 fn users(device: &Path, processes: &Path) -> BTreeSet<String> {
     let processes = fs::read_dir(processes).into_iter().flatten().flatten().map(|process| process.path());
     // `/dev/watchdog` and `/dev/watchdog0` are the same device.
-    let names = [device.to_owned(), PathBuf::from(format!("{}0", device.display()))];
+    let mut names = vec![device.to_owned(), PathBuf::from(format!("{}0", device.display()))];
+    // A descriptor that has outlived the mount namespace of an earlier belayd shows its path within `/dev`.
+    names.extend(["/watchdog", "/watchdog0"].map(PathBuf::from));
     let has_opened = |process: &Path| {
         let mut files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
         files.any(|file| fs::read_link(file.path()).is_ok_and(|file| names.contains(&file)))
