@@ -163,7 +163,9 @@ pub(super) fn no_alarm(host: &Host, excused: &Excused) -> Result<()> {
         _ => false,
     };
     let Some(alarm) = alarms.find(|alarm| !is_excused(alarm)) else { return Ok(()) };
-    if let Some(vm) = excused.undecided_edit.as_ref().filter(|_| alarm["name"] == "definition-differs") {
+    if let Some(vm) = &excused.undecided_edit
+        && alarm["name"] == "definition-differs"
+    {
         eprintln!("   the administrator decides on their edit: {:.400}", alarm.to_string());
         host.must(&format!("belay vm adopt {vm} --yes || belay vm revert {vm}"))?;
     }

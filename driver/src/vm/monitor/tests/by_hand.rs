@@ -110,7 +110,7 @@ fn a_guest_that_a_migration_left_paused_is_reported_and_so_is_its_return() {
 
 #[test]
 fn what_a_migration_left_behind_is_a_copy_to_destroy_once_the_service_runs_elsewhere() {
-    for (state, reported) in [(ServiceState::Failed, &[][..]), (ServiceState::Started, &["2 Running"][..])] {
+    for (state, reported) in [(ServiceState::Failed, &[][..]), (ServiceState::Started, &["2 HaltedCopy"][..])] {
         let mut host = Host::with_web1(&[("web1", 10)]);
         host.event(AgentEvent::Paused { name: "web1".into(), why: "migration".into() });
         host.reports();
