@@ -102,6 +102,10 @@ pub(super) fn define(
 ) -> Result<Answer, Fault> {
     VmDefinition::read_of(name, xml).map_err(|error| refused(&error))?;
     let session = context.session(open_call)?;
+    // If libvirt cannot write the first definition of a running domain, it forgets the domain and leaves its process behind.
+    if let Some(folder) = context.domains.local_state.as_ref().and_then(|files| files.full_definition_folder()) {
+        return Err(failed(format!("the file system of {} is full", folder.display())));
+    }
     let lists = context.domains.local_state.as_ref().map(|local_state| local_state.lists(name)).unwrap_or_default();
     let present = disks::with_present_chains(&context.paths, xml);
     let xml = present.as_deref().unwrap_or(xml);

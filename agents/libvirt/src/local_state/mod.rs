@@ -47,6 +47,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
 
+/// In bytes. That is far more than a definition needs, because other programs write meanwhile.
+const ROOM_FOR_DEFINITION: u64 = 1 << 20;
 /// The debounce time for status files and definitions. It is short, because libvirt writes one only once per change, and
 /// another host must not start the domain from outdated disks or without an edit.
 const DEFINITION_QUIET: Duration = Duration::from_millis(5);
@@ -289,6 +291,16 @@ impl LocalStateFiles {
     pub(crate) fn report_snapshots_and_checkpoints(&self, name: &str) {
         self.report_metadata(name, Part::Snapshots);
         self.report_metadata(name, Part::Checkpoints);
+    }
+
+    /// libvirt's directory for definitions, if that has no room for another one.
+    pub(crate) fn full_definition_folder(&self) -> Option<&Path> {
+        let folder = self.folders.defined.as_path();
+        let space = nix::sys::statvfs::statvfs(folder).ok()?;
+        // A file system that allocates its inodes dynamically reports none.
+        let lacks_inodes = space.files() > 0 && space.files_free() == 0;
+        (lacks_inodes || space.blocks_free().saturating_mul(space.fragment_size()) < ROOM_FOR_DEFINITION)
+            .then_some(folder)
     }
 
     fn report_metadata(&self, name: &str, part: Part) {

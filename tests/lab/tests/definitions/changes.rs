@@ -56,6 +56,7 @@ pub(super) fn survive(cluster: &Cluster) -> Result<()> {
 pub(super) fn snapshot_and_migrate(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "snap1", 12)?);
     vm.add(first, "")?;
+    cluster.watch.migrating("snap1");
     let mut names = Vec::new();
     for (name, from, to) in [("s1", first, second), ("s2", second, first), ("s3", first, second)] {
         from.must(&format!(
@@ -66,6 +67,19 @@ pub(super) fn snapshot_and_migrate(cluster: &Cluster) -> Result<()> {
         shows(to, "virsh snapshot-list snap1 --name", &names.join(" "))?;
         shows(to, "virsh snapshot-current snap1 --name", name)?;
     }
+    vm.remove(second)
+}
+
+pub(super) fn full_disk(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "full1", 13)?);
+    vm.add(first, "")?;
+    // A plain `virsh migrate` leaves the domain without a definition too.
+    first.must("systemctl kill --kill-whom=main --signal=STOP belayd && virsh undefine full1")?;
+    first.fill_disk(true)?;
+    first.must("systemctl kill --kill-whom=main --signal=CONT belayd")?;
+    shows(first, "journalctl --unit=belayd", "cannot be brought up to date")?;
+    first.fill_disk(false)?;
+    shows(first, "virsh list --persistent --name", "full1")?;
     vm.remove(second)
 }
 

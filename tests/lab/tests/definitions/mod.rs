@@ -29,6 +29,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a copied definition does not start on the disk of a running VM", one_disk::copied_definition)
         .scene("a revert to a snapshot is no crash, and a renamed VM keeps its snapshots", changes::revert_and_rename)
         .scene("a migration right after a snapshot takes it along", changes::snapshot_and_migrate)
+        .scene("libvirt keeps a running VM whose definition finds no room", changes::full_disk)
         .scene("a disk that was moved with virsh edit holds starts, but no recovery", left_images::moved_disk)
         .scene("adopting a change does not undo a newer version", left_images::newer_version)
         .scene("a failover does not boot an image that was left on a cut-off host", left_images::commit_while_cut_off)

@@ -150,6 +150,10 @@ pub(super) fn status_is_true(site: &Site, before: &Before, status: &Value) -> Re
         ensure!(is_true, "{name} is on {places:?}, but the status says {shown}");
         // It is about to migrate back.
         ensure!(shown["home"].is_null(), "{name} has not returned: {shown}");
+        if let (Some(vm), [host]) = (name.strip_prefix("vm:"), places.as_slice()) {
+            let listed = site.cluster.host(host)?.must("virsh list --name")?;
+            ensure!(listed.lines().any(|line| line == vm), "libvirt on {host} does not know that {vm} runs");
+        }
     }
     Ok(())
 }
