@@ -73,13 +73,14 @@ pub(super) fn snapshot_and_migrate(cluster: &Cluster) -> Result<()> {
 pub(super) fn full_disk(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "full1", 13)?);
     vm.add(first, "")?;
-    // A plain `virsh migrate` leaves the domain without a definition too.
-    first.must("systemctl kill --kill-whom=main --signal=STOP belayd && virsh undefine full1")?;
-    first.fill_disk(true)?;
-    first.must("systemctl kill --kill-whom=main --signal=CONT belayd")?;
-    shows(first, "journalctl --unit=belayd", "cannot be brought up to date")?;
-    first.fill_disk(false)?;
-    shows(first, "virsh list --persistent --name", "full1")?;
+    // Only this directory is full, because the migration needs room in others.
+    second.must("cd /etc/libvirt && mount -t tmpfs -o size=2m tmpfs qemu && fallocate --length 2m qemu/filler")?;
+    cluster.watch.migrating("full1");
+    first.must("virsh migrate --live full1 qemu+tcp://h2/system")?;
+    shows(second, "journalctl --unit=belayd", "cannot be brought up to date")?;
+    shows(second, "virsh list --name", "full1")?;
+    second.must("umount --lazy /etc/libvirt/qemu")?;
+    shows(second, "virsh list --persistent --name", "full1")?;
     vm.remove(second)
 }
 
