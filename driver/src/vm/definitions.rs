@@ -292,7 +292,7 @@ impl Definitions {
                 // A job intervenes, so the call would be based on a stale answer. For example, a `Define` during a first
                 // start would make libvirt choose a second MAC address. Reports are not held back like this, because
                 // after a stop the news about changed disks would be lost.
-                Next::Call(_) if self.unchecked_edit.is_none() && (has_job || self.holds.contains_key(&name)) => {
+                Next::Call(call) if self.unchecked_edit.is_none() && (has_job || self.gives_way(&name, &call)) => {
                     self.due.insert(name);
                     Next::Nothing
                 }

@@ -8,6 +8,7 @@
 use super::Definitions;
 use crate::Moment;
 use crate::vm::job::{Kind, WorkId};
+use belay_proto::agent::CallKind;
 use belay_proto::{DefinitionText, ServiceName};
 use std::time::Duration;
 
@@ -48,6 +49,16 @@ impl Definitions {
             self.due.insert(vm.clone());
         }
         true
+    }
+
+    /// Whether a call has to be put off, because work is waiting for this VM.
+    ///
+    /// A `Define` goes before a stop. Otherwise it would be made just after the stop, which is when a script edits the
+    /// VM, and libvirt lets one definition overwrite the other without a trace.
+    pub(super) fn gives_way(&self, vm: &ServiceName, call: &CallKind) -> bool {
+        self.holds
+            .get(vm)
+            .is_some_and(|hold| !(hold.work.kind == Kind::Stop && matches!(call, CallKind::Define { .. })))
     }
 
     /// Ends the wait of a VM's work if the pending call was made for it. After a report it goes on waiting, for the

@@ -128,6 +128,17 @@ fn work_waits_until_the_cluster_has_an_edit_of_which_libvirt_has_said_nothing() 
 }
 
 #[test]
+fn a_stop_waits_until_libvirt_has_the_active_version() {
+    let mut host = adopting();
+    host.new_version(xml(2));
+    assert!(host.holds_back(Kind::Stop));
+    let Some(Next::Call(define @ CallKind::Define { .. })) = host.look() else { panic!("no Define") };
+    assert!(host.holds_back(Kind::Stop));
+    host.carry_out(define);
+    assert!(!host.holds_back(Kind::Stop));
+}
+
+#[test]
 fn work_does_not_wait_beyond_its_deadline_or_on_another_host() {
     let mut host = adopting();
     assert!(host.holds_back(Kind::Start) && !host.holds_back(Kind::HandOver));
