@@ -174,14 +174,17 @@ pub(super) fn systemctl_output(arguments: &[&str]) -> Result<String, Failure> {
     if ended.status.success() { Ok(ended.stdout) } else { Err(failed(ended.stderr.trim())) }
 }
 
-/// Waits until the daemon on this host works in a quorate cluster.
+/// Waits until the daemon on this host works in a quorate cluster. A new cluster gets its first configuration a moment
+/// after its quorum, so this waits for that too.
 pub(crate) fn wait(socket: &Path, console: &mut Console) -> Result<Status, Failure> {
     let until = Instant::now() + START_TIMEOUT;
     let mut printed = "";
     loop {
         let status = status_at(socket);
         let waits_for = match &status {
-            Ok(status) if status.quorate && status.phase == Phase::Working => return Ok(status.clone()),
+            Ok(status) if status.quorate && status.phase == Phase::Working && !status.cluster.is_empty() => {
+                return Ok(status.clone());
+            }
             Ok(status) if !status.quorate => "the other hosts",
             Ok(_) => "the cluster's state",
             Err(_) => "corosync and belayd to start",
