@@ -353,6 +353,8 @@ rules! {
         StoppedDaemonsAreNamed,
         /// A rolling update paused if the new version of Belay worded a known finding differently.
         FindingsAreComparedByKind,
+        /// What an administrator had asked for, such as a fence test, led to events with the severity of a failure.
+        RequestsAreNoFailures,
     }
 }
 

@@ -45,7 +45,7 @@ fn a_sanbox2_switch_cuts_a_lost_host_off_and_opens_its_port_after_a_restart() {
     hosts.kill(2);
     hosts.until("the switch to close the port of the lost host", || !switch.is_online(5));
     assert!(switch.is_online(4));
-    hosts.until("the proof", || hosts.run(1, "belay events").out.contains("node2 is fenced: node1 confirmed it"));
+    hosts.until("the proof", || hosts.run(1, "belay events").out.contains("node2 is fenced: node1 has run"));
 
     hosts.boot(2, "boot2");
     let without_restart =

@@ -1,6 +1,6 @@
 //! The facts of an event. A new kind of event gets a variant here, and its sentence in `show/events.rs`.
 
-use super::{VmFault, WaitReason};
+use super::{RoutineEvent, VmFault, WaitReason};
 use belay_proto::Span;
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::migration::ForeignJob;
@@ -111,6 +111,8 @@ pub enum EventDetail {
         /// The host.
         host: String,
     },
+    /// An event that releases before 0.5 have stored as a sentence.
+    Routine(RoutineEvent),
 }
 
 /// The source of a claim that a heartbeat has refuted.
@@ -139,7 +141,7 @@ belay_proto::since! {
             LockNotRemoved { host, image, error }, MigrationPostponed { to, job }, JobAborted { host, job },
             StopWithdrawn { host, error }, WitnessCreated { path }, WitnessRetired { path }, Heartbeat { host, pulse },
             ProofVetoed { host, claim }, HandOverRequested { host }, HandedOver { host, took }, HandOverDoubted { host };
-        V0_5: NfsLocksKept { host, doubt };
+        V0_5: NfsLocksKept { host, doubt }, Routine(event);
     }
     enum NfsDoubt { V0_5: MayHaveBooted, MayStillWrite; }
     enum Vetoed { V0_4: Method(name), Watchdog, Administrator(user); }

@@ -7,12 +7,14 @@
 //! Releases before 0.4 stored sentences. `state/legacy_text.rs` still writes those while such a release is a member.
 
 mod event;
+mod routine;
 mod start_blocker;
 mod vm_fault;
 mod wait;
 
 use belay_proto::{Protocol, Since};
 pub use event::{EventDetail, NfsDoubt, Vetoed};
+pub use routine::{Absence, FenceMeans, FenceWait, RoutineEvent};
 use serde::{Deserialize, Serialize};
 pub use start_blocker::StartBlocker;
 pub use vm_fault::VmFault;

@@ -1,11 +1,14 @@
 //! Words the events that the state has as data. No snapshot contains these sentences, so they can be reworded freely.
 
 use super::reasons;
-use crate::reason::{EventDetail, EventText, NfsDoubt, Vetoed, WaitReason};
+use crate::reason::{
+    Absence, EventDetail, EventText, FenceMeans, FenceWait, NfsDoubt, RoutineEvent, Vetoed, WaitReason,
+};
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::journal::RecordedEvent;
 use crate::state::services::disk_locks::describe_lock;
+use belay_proto::Span;
 use belay_proto::history::HistoryEvent;
 use belay_proto::text::clean;
 use belay_proto::witness::Pulse;
@@ -90,6 +93,76 @@ fn describe(context: &Context, detail: &EventDetail) -> String {
         }
         EventDetail::HandOverDoubted { host } => {
             format!("{host} counts as lost again, because its hand-over does not prove that it is off")
+        }
+        EventDetail::Routine(event) => routine(event),
+    }
+}
+
+fn routine(event: &RoutineEvent) -> String {
+    match event {
+        RoutineEvent::Quorate { members, by_witness, .. } => {
+            let vote = if *by_witness { " and the witness's vote" } else { "" };
+            format!("the cluster is quorate with {}{vote}", members.join(", "))
+        }
+        RoutineEvent::HostLost { host, is_expected: true } => {
+            format!("{host} has stopped responding, as expected while it is being fenced")
+        }
+        RoutineEvent::HostLost { host, .. } => {
+            format!("{host} is lost: it has stopped responding, and its VMs may still be running")
+        }
+        RoutineEvent::HostExcluded { host } => format!("{host} gets no more work, because it is about to be fenced"),
+        RoutineEvent::FencingDecided { host, absence, wait } => {
+            let why = match absence {
+                Absence::DaemonStillSilent => "belayd there is still not responding",
+                Absence::DaemonGone => "belayd there has stopped responding",
+                Absence::LeftWithLocks => "it left the cluster without stopping its lock manager",
+                Absence::LeftWithVms => "it left the cluster while its VMs were running",
+                Absence::Vanished => "it stopped responding without shutting down",
+            };
+            format!("{host} will be fenced {}: {why}", fence_wait(*wait))
+        }
+        RoutineEvent::HostFenced { host, by, means, took } => {
+            let proof = match means {
+                FenceMeans::Method(method) => format!("is fenced: {by} has run fence method {method}"),
+                FenceMeans::FoundOff(method) => {
+                    format!("is off: {by} has checked its power with fence method {method}")
+                }
+                FenceMeans::Watchdog => format!("has been reset by its own watchdog: {by} has waited for the timeout"),
+                FenceMeans::Blocklist => format!("is fenced: {by} confirmed that it is on Ceph's blocklist"),
+            };
+            format!("{host} {proof}; fencing took {took}")
+        }
+        RoutineEvent::MigrationSwitched { to, throttle_percent: 0, pause } => {
+            format!("has switched over to {to}; the guest was paused for {pause}")
+        }
+        RoutineEvent::MigrationSwitched { to, throttle_percent, pause } => format!(
+            "has switched over to {to}; the guest was paused for {pause}, and slowed by {throttle_percent} % during the copy"
+        ),
+        RoutineEvent::RunsUnprotected { host } => {
+            format!("was found running on {host}; Belay leaves it running, but does not protect it")
+        }
+        RoutineEvent::ConfigActive { cluster, version } => {
+            format!("configuration version {version} of cluster {cluster} is active")
+        }
+        RoutineEvent::DefinitionActive { version, by } => {
+            format!("version {version} of its definition is active, from {by}")
+        }
+        RoutineEvent::ProtocolActive(protocol) => format!("all hosts are upgraded, and now use protocol {protocol}"),
+    }
+}
+
+fn fence_wait(wait: FenceWait) -> String {
+    match wait {
+        FenceWait::Delay(Span::ZERO) => "now".to_owned(),
+        FenceWait::Delay(delay) => format!("in {delay} unless it comes back"),
+        FenceWait::Grace(grace) => format!("in {grace} unless it comes back or is found to be off"),
+        FenceWait::ByHeartbeat { silent: Span::ZERO, writing } => {
+            format!("now, or in {writing} if it is still writing to the storage")
+        }
+        FenceWait::ByHeartbeat { silent, writing } => {
+            format!(
+                "in {silent} ({writing} if it is still writing to the storage) unless it comes back or is found to be off"
+            )
         }
     }
 }

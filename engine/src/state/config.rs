@@ -11,6 +11,7 @@ use crate::placement::domain_of;
 use super::{State, renamed, resource_groups};
 
 use crate::overview::Overview;
+use crate::reason::RoutineEvent;
 use belay_config::Validated;
 use belay_config::model::Node;
 use belay_proto::history::EventName;
@@ -126,7 +127,7 @@ impl State {
         let services: Vec<(ServiceName, bool)> =
             config.services.iter().map(|(name, service)| (name.clone(), service.policy.autostart)).collect();
         let nodes: Vec<NodeId> = config.nodes.keys().copied().collect();
-        let note = format!("configuration version {} of cluster {} is in force", config.version, config.name);
+        let note = RoutineEvent::ConfigActive { cluster: config.name.clone(), version: config.version };
         let switch_ons = self.fencing.pending_switch_ons(&self.context);
         let old = self.context.config().cloned();
         let quorum = old.as_ref().map_or(0, |old| old.quorum());

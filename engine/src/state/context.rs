@@ -201,6 +201,19 @@ impl Context {
     pub(super) fn note(&mut self, event: RecordedEvent, cause: Option<EventId>) -> EventId {
         self.journal.note(event, cause)
     }
+
+    /// Records a step of a fencing. It is only a notice if an administrator has asked for that fencing.
+    pub(super) fn note_step(
+        &mut self,
+        mut event: RecordedEvent,
+        is_requested: bool,
+        cause: Option<EventId>,
+    ) -> EventId {
+        if is_requested && self.has(FeatureGate::RequestsAreNoFailures) {
+            event.severity = belay_proto::history::Severity::Notice;
+        }
+        self.note(event, cause)
+    }
 }
 
 belay_proto::since! {

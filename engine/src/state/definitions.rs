@@ -20,6 +20,7 @@ use super::requests::Requests;
 use super::services::Services;
 use super::services::managed::ManagedService;
 use crate::life::Phase;
+use crate::reason::RoutineEvent;
 
 use belay_config::Cluster;
 use belay_config::definition::VmDefinition;
@@ -375,7 +376,7 @@ impl DefinitionEditor<'_> {
             super::renamed::note_definition(self.services, vm, text);
         }
         self.services.refresh_on_hosts(vm);
-        let note = format!("version {version} of its definition is in force, from {by}");
+        let note = RoutineEvent::DefinitionActive { version, by: by.to_owned() };
         self.change(vm, |service| service.note(EventName::DefinitionInForce, note, Cause::Before));
         version
     }

@@ -3,7 +3,8 @@
 //! Each event can name the event that caused it. Each service also keeps its own copy of the chain of causes that led
 //! to its current state, so that `belay why` can print it after those events have left the general history.
 
-use crate::reason::EventText;
+use super::legacy_text;
+use crate::reason::{EventDetail, EventText};
 use belay_proto::history::{EventId, EventKind, EventName, Severity, SubjectState};
 use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -82,7 +83,7 @@ impl From<Option<EventId>> for Cause {
 
 /// A new event. The journal fills in its id, time and cause.
 ///
-/// An event whose name is newer than release 0.3 must have an [`EventDetail`](crate::reason::EventDetail), so that it
+/// An event whose name is newer than release 0.3 must have an [`EventDetail`], so that it
 /// can be reworded.
 pub(crate) fn event(name: EventName, text: impl Into<EventText>) -> RecordedEvent {
     let text = text.into();
@@ -200,10 +201,16 @@ impl Journal {
         id
     }
 
-    /// The copy of an event for the replicated state. Its name is dropped unless all members know it, because their
-    /// states must hash the same. Each host's local history keeps the name.
+    /// The copy of an event for the replicated state. It has only what all members know, because their states must hash
+    /// the same. Each host's local history keeps a newer name or wording.
     fn copy_for_state(&self, event: &RecordedEvent) -> RecordedEvent {
-        RecordedEvent { name: event.name.filter(|name| self.protocol.carries(name)), ..event.clone() }
+        let mut copy = RecordedEvent { name: event.name.filter(|name| self.protocol.carries(name)), ..event.clone() };
+        if let EventText::Data { data: data @ EventDetail::Routine(routine) } = &event.text
+            && !self.protocol.carries(data)
+        {
+            copy.text = legacy_text::of_event(routine).into();
+        }
+        copy
     }
 
     fn get(&self, id: EventId) -> Option<&RecordedEvent> {

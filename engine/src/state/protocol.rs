@@ -4,6 +4,7 @@
 
 use super::State;
 use super::journal::event;
+use crate::reason::RoutineEvent;
 use belay_config::definition::VmDefinition;
 use belay_proto::history::EventName;
 use belay_proto::{FeatureGate, Protocol};
@@ -32,8 +33,7 @@ impl State {
         let former = self.context.protocol;
         let (is_upgrade, gains) = (former != Protocol::default(), |rule| known.has(rule) && !former.has(rule));
         if is_upgrade {
-            let text = format!("all hosts are upgraded: protocol {known} is in force");
-            self.context.note(event(EventName::ProtocolInForce, text), None);
+            self.context.note(event(EventName::ProtocolInForce, RoutineEvent::ProtocolActive(known)), None);
         }
         if gains(FeatureGate::LocalStateFollows) {
             self.services.guess_where_they_ran();

@@ -12,6 +12,7 @@ use super::services::{IndexKey, Services};
 use super::{Half, State, resource_groups};
 use crate::life::{Failure, Phase};
 use crate::mutant::{self, Mutant};
+use crate::reason::RoutineEvent;
 use belay_proto::entry::{GoneReason, Member, View};
 use belay_proto::history::EventName;
 use belay_proto::{FeatureGate, Incarnation, NodeId, ServiceName, Term, Timestamp};
@@ -27,8 +28,8 @@ impl State {
         }
         let names: Vec<String> = view.members.iter().map(|member| self.context.node_name(member.node)).collect();
         let members = Vec::from_iter(view.members.iter().map(|member| member.node));
-        let vote = if Half::of(&self.voter_sets(), &members).is_some() { " and the witness's vote" } else { "" };
-        let text = format!("quorate with {}{vote} (ring {}, term {})", names.join(", "), view.ring, self.term);
+        let by_witness = Half::of(&self.voter_sets(), &members).is_some();
+        let text = RoutineEvent::Quorate { members: names, by_witness, ring: view.ring, term: self.term };
         self.context.note(event(EventName::Quorate, text), None);
         let ring_stops = self.membership.has_ring_stops(view);
         // If no member has held this state since the last view, all daemons were down, and the state may be stale.
@@ -56,7 +57,8 @@ impl State {
         } else if self.is_split_from(&gone) {
             self.hold_starts(view);
         }
-        for node in self.membership.note_dead_hosts(&mut self.context, &view.hosts) {
+        let is_expected = |node| self.fencing.is_requested(node);
+        for node in self.membership.note_dead_hosts(&mut self.context, &view.hosts, is_expected) {
             self.fencing.shorten_grace(&self.context, &self.membership, node);
             self.grant_grace(node);
         }

@@ -49,7 +49,8 @@ fn a_watchdog_behind_a_bmc_counts_once_it_is_armed_and_does_not_replace_the_fenc
         let asked = cluster.state.node(node).unwrap().watchdog.asked;
         cluster.apply(node, EntryPayload::Watchdog { asked, timeout: Span::seconds(30) });
     }
-    let untested = "it was never fenced so far with these devices; to test them, run: belay fence test node2";
+    let untested =
+        "it was never fenced so far with these devices; to test them, run on another host: belay fence test node2";
     assert_eq!(reasons(&cluster)[1..], [untested, ""]);
 }
 

@@ -140,7 +140,7 @@ fn busy_guest(cluster: &Cluster) -> Result<()> {
         "virt-admin 'daemon-log-filters 1:libvirt.domain; daemon-log-outputs \"1:file:/root/calls 3:journald\"'",
     )?;
     says(target, &format!("script -qec '{migrate}' /dev/null"), 0, &["-] ", "MiB left", "done; it runs on"])?;
-    says(target, "belay why busy", 0, &["stood still for"])?;
+    says(target, "belay why busy", 0, &["was paused for"])?;
     allowed_pauses_are_within_the_limit(&source.must("grep virDomainMigrate /root/calls")?)?;
     ensure!(term()? == before, "corosync has lost a member");
     target.must("virsh suspend busy").map(drop)

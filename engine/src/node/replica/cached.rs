@@ -74,7 +74,9 @@ impl CachedState {
     }
 
     pub(super) fn balance_hint(&self) -> Option<BalanceMove> {
-        self.cache.balance.get_or_init(|| self.state.next_balance_move(Threshold::UNASKED, &|_| false)).clone()
+        // An uneven load harms no guest on a host that is half empty.
+        let next = || self.state.next_balance_move(Threshold::UNASKED, &|_| false).filter(|next| next.from_load > 500);
+        self.cache.balance.get_or_init(next).clone()
     }
 
     pub(super) fn next_tick(&self) -> Option<Timestamp> {

@@ -13,6 +13,7 @@
 //! that is off fails over at once, and the wait for a watchdog runs at the same time.
 
 use super::{Context, Fencing, Membership};
+use crate::reason::FenceWait;
 use crate::state::State;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_config::Cluster;
@@ -80,31 +81,19 @@ impl Fencing {
         if self.is_awaited_by_lock_manager(node) { None } else { record.grace }
     }
 
-    /// When a host that has just become a victim will be fenced, as in "is to be fenced now". `delay` is the time until
-    /// the first attempt.
-    pub(super) fn describe_wait(
-        &self,
-        context: &Context,
-        membership: &Membership,
-        node: NodeId,
-        delay: Span,
-    ) -> String {
+    /// When a host that has just become a victim will be fenced. `delay` is the time until the first attempt.
+    pub(super) fn wait_for(&self, context: &Context, membership: &Membership, node: NodeId, delay: Span) -> FenceWait {
         let left = |until: Timestamp| until.since(context.time).max(delay);
         let Some(longest) = self.grace_until(context, membership, node).map(left).filter(|grace| *grace > delay) else {
-            return if delay.is_zero() { "now".to_owned() } else { format!("in {delay}, unless it comes back") };
+            return FenceWait::Delay(delay);
         };
         let if_silent = membership.get(node).zip(context.cluster()).and_then(|(record, config)| {
             let until = self.grace_for_vms(record, node)?.end_from(config, context.time);
             Some(left(until.max(record.quorum_grace.unwrap_or_default())))
         });
         match if_silent.filter(|shortest| *shortest < longest) {
-            None => format!("in {longest}, unless it comes back or is found off"),
-            Some(Span::ZERO) => format!("now, or in {longest} if it still writes to the storage"),
-            Some(shortest) => {
-                format!(
-                    "in {shortest}, or in {longest} if it still writes to the storage, unless it comes back or is found off"
-                )
-            }
+            None => FenceWait::Grace(longest),
+            Some(silent) => FenceWait::ByHeartbeat { silent, writing: longest },
         }
     }
 }

@@ -53,6 +53,7 @@ use super::membership::Membership;
 use super::membership::record::{NodeRecord, NodeState};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::reason::{Absence, FenceMeans, RoutineEvent};
 use silence::{Claim, NoSignOfLife};
 
 use awaited::Awaited;
@@ -183,19 +184,17 @@ impl Fencing {
             return None;
         }
         let delay = delay(context, record, joins);
-        let why = match record.node_state {
+        let absence = match record.node_state {
             NodeState::Lost { host_alive: true } if record.spared_until.is_some_and(|until| until > context.time) => {
-                "its daemon has not answered again yet"
+                Absence::DaemonStillSilent
             }
-            NodeState::Lost { host_alive: true } => "its daemon is gone",
-            _ if record.announced.is_some() && self.is_awaited_by_lock_manager(node) => {
-                "its lock manager did not stop before it left"
-            }
-            _ if record.announced.is_some() => "it left with its VMs running",
-            _ => "it disappeared without announcing that it leaves",
+            NodeState::Lost { host_alive: true } => Absence::DaemonGone,
+            _ if record.announced.is_some() && self.is_awaited_by_lock_manager(node) => Absence::LeftWithLocks,
+            _ if record.announced.is_some() => Absence::LeftWithVms,
+            _ => Absence::Vanished,
         };
-        let when = self.describe_wait(context, membership, node, delay);
-        let text = format!("{name} is to be fenced {when}: {why}");
+        let wait = self.wait_for(context, membership, node, delay);
+        let text = RoutineEvent::FencingDecided { host: name, absence, wait };
         let id = context.note(node_event(EventName::FencingDecided, node, text), record.last_event);
         let first_attempt = self.attempts(node).saturating_add(1);
         let victim = Victim::new(context.time, first_attempt, id);
@@ -288,6 +287,7 @@ impl Fencing {
         let number = self.next_attempt(node);
         let grace = self.grace_until(context, membership, node);
         let follows_outage = membership.get(node).is_some_and(|record| record.quorum_grace == grace);
+        let is_requested = self.is_requested(node);
         let victim = self.victims.get_mut(&node)?;
         let (name, by_name) = (context.node_name(node), context.node_name(by));
         let waits = head_start.map_or_else(String::new, |delay| {
@@ -302,7 +302,7 @@ impl Fencing {
             Some(_) => format!("unless {name} is off or rejoins in time, {by_name} fences {name} {methods}{waits}"),
             None => format!("{by_name} fences {name} {methods}{waits}"),
         };
-        let id = context.note(node_event(EventName::FencingAttempted, node, text), cause);
+        let id = context.note_step(node_event(EventName::FencingAttempted, node, text), is_requested, cause);
         victim.no_method = false;
         victim.was_on |= context.has(FeatureGate::SlowDevicesAreVerified)
             && membership.node_state(node) == Some(&NodeState::Lost { host_alive: true });
@@ -379,21 +379,14 @@ impl Fencing {
             return None;
         };
         let is_blocklisted = blocklist::method_of(context, node, outcome).is_some();
-        let text = match outcome {
-            _ if is_blocklisted => {
-                format!("{name} is fenced: {by} confirmed that it is on Ceph's blocklist, {took} after it was lost")
-            }
-            FenceOutcome::WatchdogFired => {
-                format!("{name} has been reset by its own watchdog: {by} waited for it until {took} after the loss")
-            }
-            FenceOutcome::FoundOff { method } => {
-                format!("{name} is off: {by} read it from the devices of method {method}, {took} after it was lost")
-            }
-            FenceOutcome::Confirmed { method, .. } => {
-                format!("{name} is fenced: {by} confirmed it by method {method}, {took} after it was lost")
-            }
+        let means = match outcome {
+            _ if is_blocklisted => FenceMeans::Blocklist,
+            FenceOutcome::WatchdogFired => FenceMeans::Watchdog,
+            FenceOutcome::FoundOff { method } => FenceMeans::FoundOff(method.clone()),
+            FenceOutcome::Confirmed { method, .. } => FenceMeans::Method(method.clone()),
             FenceOutcome::Failed { .. } | FenceOutcome::SwitchedOn | FenceOutcome::StaysOff { .. } => return None,
         };
+        let text = RoutineEvent::HostFenced { host: name, by, means, took };
         let id = context.note(node_event(EventName::HostFenced, node, text), victim.cause);
         let proof = FencedProof::confirmed(silence, victim, tried, number, outcome, is_blocklisted, id);
         proof.or_else(|| FencedProof::forged(Mutant::LateFenceOutcomeProves, id))

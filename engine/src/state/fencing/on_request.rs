@@ -18,6 +18,7 @@ use super::victim::Victim;
 use super::{Context, Fencing, Membership, MiswiringEvidence};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
+use crate::reason::RoutineEvent;
 use crate::state::State;
 use crate::state::decision::FenceEnd;
 use crate::state::journal::node_event;
@@ -57,6 +58,11 @@ impl Fencing {
     /// Whether a request to fence this host is pending, from an administrator or from the cluster itself.
     pub(crate) fn is_asked_for(&self, node: NodeId) -> bool {
         self.asked.contains_key(&node)
+    }
+
+    /// Whether an administrator is waiting for this host to be fenced.
+    pub(in crate::state) fn is_requested(&self, node: NodeId) -> bool {
+        self.asked.get(&node).is_some_and(|asked| asked.request.is_some())
     }
 
     /// Whether the pending request retests this method, which is recorded as wrong.
@@ -158,9 +164,9 @@ impl State {
             self.answer(&former, Code::Again, "superseded by a later request");
         }
         let text = format!("{by} asked to fence {name}");
-        let event = self.context.note(node_event(EventName::FencingRequested, node, text), None);
+        let event = self.context.note_step(node_event(EventName::FencingRequested, node, text), true, None);
         self.doubt_hand_over(node);
-        self.exclude(node, event);
+        self.exclude(node, true, event);
         // Wrong methods can be retested only if leaving the ring shows that the method worked. It does not if the host
         // is already absent, or if its watchdog would reset it anyway.
         let in_ring = self.view().is_some_and(|view| view.hosts.contains(&node));
@@ -173,18 +179,17 @@ impl State {
     pub(in crate::state) fn fence_for_fault(&mut self, node: NodeId, event: EventId) {
         self.membership.decide_fencing(&self.context, node);
         if self.context.has(FeatureGate::HostsVoteUntilFenced) {
-            self.exclude(node, event);
+            self.exclude(node, false, event);
             self.fencing.asked.insert(node, FenceRequest { request: None, off: None, tests: BTreeSet::new() });
         }
     }
 
     /// Marks a host as lost if it is a member, and makes it a victim to be fenced without delay.
-    fn exclude(&mut self, node: NodeId, event: EventId) {
+    fn exclude(&mut self, node: NodeId, is_requested: bool, event: EventId) {
         if self.membership.is_present(node) {
-            let name = self.context.node_name(node);
-            let text = format!("{name} does not count as a member any more, because it is to be fenced");
-            let lost = NodeState::Lost { host_alive: true };
-            self.membership.set_node_state(&mut self.context, node, lost, EventName::HostExcluded, text);
+            let text = RoutineEvent::HostExcluded { host: self.context.node_name(node) };
+            let excluded = self.context.note_step(node_event(EventName::HostExcluded, node, text), is_requested, None);
+            self.membership.lose(&self.context, node, true, excluded);
         }
         let now = self.context.time;
         let first_attempt = self.fencing.attempts(node).saturating_add(1);

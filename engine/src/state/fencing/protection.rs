@@ -44,7 +44,7 @@ impl State {
             // The watchdog protects the host. But if it is only the fallback, the devices are tried first, and one with
             // a wrong address would power off another host, so they still need a test.
             let is_second = config.fence_daemon.watchdog == WatchdogUse::Fallback && !methods.is_empty();
-            return if is_second { untested("; to test them, run") } else { None };
+            return if is_second { untested("; to test them, run on another host") } else { None };
         }
         if record.past_fencing.watchdog_failed {
             return Some(format!(
@@ -78,8 +78,8 @@ impl State {
             return Some(format!("no other host can fence it: device {device}: {reason}"));
         }
         match self.power_loss_risk(node) {
-            Some(risk) => untested(&format!(", and {BMC_ALONE}; first run")).or(Some(risk)),
-            None => untested("; to test them, run"),
+            Some(risk) => untested(&format!(", and {BMC_ALONE}; first run on another host")).or(Some(risk)),
+            None => untested("; to test them, run on another host"),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Membership, NodeRecord, NodeState};
 use crate::mutant::{self, Mutant};
+use crate::reason::{EventText, RoutineEvent};
 use crate::state::context::Context;
 use crate::state::fencing::grace::Grace;
 use crate::state::fencing::proof::FencedProof;
@@ -85,27 +86,30 @@ impl Membership {
         // With `two_node`, a host is quorate alone as soon as its corosync is back, and may then start services. So it
         // cannot count as stopped even if it is empty.
         let returns = context.two_node() && record.node_state == NodeState::Leaving { how: Departure::RingStops };
-        let (node_state, happened, text) = match record.node_state {
-            NodeState::Leaving { .. } if empty && !returns => {
-                (NodeState::Left { stopped: true }, EventName::HostLeft, format!("{name} left; no VM runs there"))
-            }
+        let (node_state, happened, text): (_, _, EventText) = match record.node_state {
+            NodeState::Leaving { .. } if empty && !returns => (
+                NodeState::Left { stopped: true },
+                EventName::HostLeft,
+                format!("{name} left; no VM runs there").into(),
+            ),
             NodeState::Leaving { .. } if host_alive => (
                 NodeState::Left { stopped: false },
                 EventName::DaemonLeft,
-                format!("{name} left; its VMs keep running there without supervision"),
+                format!("{name} left; its VMs keep running there without supervision").into(),
             ),
             NodeState::Leaving { how: Departure::RingStops } => (
                 NodeState::Lost { host_alive },
                 EventName::CorosyncStopped,
-                format!("corosync has stopped on {name}; its VMs keep running there without supervision"),
+                format!("corosync has stopped on {name}; its VMs keep running there without supervision").into(),
             ),
             _ if host_alive => (
                 NodeState::Lost { host_alive },
                 EventName::DaemonLost,
-                format!("the daemon on {name} is gone, the host is alive"),
+                format!("the daemon on {name} is gone, the host is alive").into(),
             ),
             _ => {
-                (NodeState::Lost { host_alive }, EventName::HostLost, format!("{name} is lost; its VMs may still run"))
+                let text = RoutineEvent::HostLost { host: name, is_expected: false };
+                (NodeState::Lost { host_alive }, EventName::HostLost, text.into())
             }
         };
         self.set_node_state(context, node, node_state, happened, text);
@@ -203,7 +207,12 @@ impl Membership {
     }
 
     /// Marks hosts as lost that were running without their daemon and have now left the ring too. Returns them.
-    pub(in crate::state) fn note_dead_hosts(&mut self, context: &mut Context, hosts: &[NodeId]) -> Vec<NodeId> {
+    pub(in crate::state) fn note_dead_hosts(
+        &mut self,
+        context: &mut Context,
+        hosts: &[NodeId],
+        is_expected: impl Fn(NodeId) -> bool,
+    ) -> Vec<NodeId> {
         let believed_alive = |record: &NodeRecord| {
             matches!(record.node_state, NodeState::Lost { host_alive: true } | NodeState::Left { stopped: false })
         };
@@ -213,8 +222,10 @@ impl Membership {
             .map(|(id, _)| id)
             .collect();
         for node in &dead {
-            let text = format!("{} is lost; its VMs may still run", context.node_name(*node));
-            self.set_node_state(context, *node, NodeState::Lost { host_alive: false }, EventName::HostLost, text);
+            let is_expected = is_expected(*node);
+            let text = RoutineEvent::HostLost { host: context.node_name(*node), is_expected };
+            let lost = context.note_step(node_event(EventName::HostLost, *node, text), is_expected, None);
+            self.lose(context, *node, false, lost);
         }
         dead
     }

@@ -183,6 +183,15 @@ impl Membership {
         text: impl Into<EventText>,
     ) -> &mut NodeRecord {
         let id = context.note(node_event(happened, node, text), None);
+        self.enter_state(context, node, node_state, id)
+    }
+
+    /// Marks a host as lost, because of an event that is recorded already.
+    pub(super) fn lose(&mut self, context: &Context, node: NodeId, host_alive: bool, event: EventId) {
+        self.enter_state(context, node, NodeState::Lost { host_alive }, event).leave_membership(context);
+    }
+
+    fn enter_state(&mut self, context: &Context, node: NodeId, node_state: NodeState, id: EventId) -> &mut NodeRecord {
         let record = self.nodes.entry(node).or_insert_with(|| NodeRecord::new(context.time));
         record.node_state = node_state;
         record.since = context.time;

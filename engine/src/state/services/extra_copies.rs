@@ -29,9 +29,10 @@ use super::record::{ExtraCopy, PlacementAttempts, ServiceRecord};
 use crate::abilities::Abilities;
 use crate::life::{Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
-use crate::state::journal::Cause;
+use crate::reason::RoutineEvent;
+use crate::state::journal::{Cause, node_event};
 use belay_proto::entry::ServiceRequest;
-use belay_proto::history::EventName;
+use belay_proto::history::{EventName, Severity};
 use belay_proto::{Code, FeatureGate, NodeId};
 
 pub(super) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
@@ -89,7 +90,7 @@ impl ManagedService<'_> {
             }
             Phase::Disabled | Phase::Stopped { .. } => {
                 self.record.unanswered.remove(&from);
-                self.note_extra_copy(from, ExtraCopy::Tolerated, "though it should not; it is left alone");
+                self.note_unprotected(from);
             }
             Phase::Starting { .. } | Phase::Stopping { .. } | Phase::Migrating { .. } | Phase::Failed { .. } => {
                 self.note_extra_copy(from, ExtraCopy::Tolerated, "while its owner is busy with it");
@@ -164,8 +165,31 @@ impl ManagedService<'_> {
     }
 
     pub(in crate::state) fn note_extra_copy(&mut self, from: NodeId, copy: ExtraCopy, words: &str) {
-        if self.record.extra_copies.insert(from, copy) == Some(copy) {
+        if self.record_extra_copy(from, copy) {
+            let text = format!("a copy runs on {} {words}", self.host_name(from));
+            self.observe(from, EventName::CopyFound, text, Cause::Before);
+        }
+    }
+
+    /// The service runs on `from`, although it has no owner and is not to be started.
+    fn note_unprotected(&mut self, from: NodeId) {
+        if !self.record_extra_copy(from, ExtraCopy::Tolerated) {
             return;
+        }
+        let text = RoutineEvent::RunsUnprotected { host: self.host_name(from) };
+        let mut found = node_event(EventName::CopyFound, from, text);
+        // This is what adding a running VM with `autostart="0"` leads to, and nothing suggests a second copy.
+        let is_only_copy = self.record.last_owner.is_none() && self.record.extra_copies.len() == 1;
+        if is_only_copy && self.context.has(FeatureGate::RequestsAreNoFailures) {
+            found.severity = Severity::Warning;
+        }
+        self.context.journal.note_service(self.name, &mut self.record.cause_chain, found, Cause::Before);
+    }
+
+    /// Returns whether that is news.
+    fn record_extra_copy(&mut self, from: NodeId, copy: ExtraCopy) -> bool {
+        if self.record.extra_copies.insert(from, copy) == Some(copy) {
+            return false;
         }
         self.record.decided = self.context.index;
         if copy == ExtraCopy::AskingOwner {
@@ -173,8 +197,7 @@ impl ManagedService<'_> {
             // owner's driver could skip this probe as one that it has already answered.
             self.record.epoch = self.record.epoch.next();
         }
-        let text = format!("a copy runs on {} {words}", self.host_name(from));
-        self.observe(from, EventName::CopyFound, text, Cause::Before);
+        true
     }
 
     /// The owner answered whether it has its own copy.

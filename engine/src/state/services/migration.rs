@@ -24,7 +24,7 @@ use super::record::{ExtraCopy, LostEnd, Moves};
 use super::stored_reasons::MoveWait;
 use crate::life::{Event, MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
-use crate::reason::MoveBlocker;
+use crate::reason::{MoveBlocker, RoutineEvent};
 use crate::state::journal::Cause;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_proto::entry::GoneReason;
@@ -65,9 +65,8 @@ impl ManagedService<'_> {
 
     pub(super) fn note_pause(&mut self, pause: Span) {
         let Phase::Migrating { to, stage: MigrationStage::Moving, .. } = self.record.phase else { return };
-        let throttle = self.record.transfer.map_or(0, |(transfer, _)| transfer.throttle_percent);
-        let slowed = if throttle > 0 { format!("was slowed by {throttle} %, and ") } else { String::new() };
-        let text = format!("its memory has reached {}; the guest {slowed}stood still for {pause}", self.host_name(to));
+        let throttle_percent = self.record.transfer.map_or(0, |(transfer, _)| transfer.throttle_percent);
+        let text = RoutineEvent::MigrationSwitched { to: self.host_name(to), throttle_percent, pause };
         self.note(EventName::MigrationSwitched, text, Cause::Before);
     }
 

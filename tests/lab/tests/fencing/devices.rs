@@ -50,7 +50,7 @@ pub(crate) fn slow(cluster: &Cluster) -> Result<()> {
     let vms = vms_of(cluster, &[host])?;
     cluster.lab.set_habit(host, Some(BmcFault::Slow(Duration::from_secs(6))));
     let cut = Instant::now();
-    let proof = causes(witness, "after it was lost", || host.power_cut())?;
+    let proof = causes(witness, "; fencing took ", || host.power_cut())?;
     cluster.lab.set_habit(host, None);
     ensure!(proof.contains("h3 is off"), "{proof}");
     run_elsewhere(cluster, &vms, &[host], cut)?;

@@ -53,7 +53,7 @@ pub(crate) fn frozen_and_thawed(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
     ensure!(cluster.processes()? == guests, "a VM was restarted, although h3 was never off");
 
-    let proof = causes(witness, "after it was lost", || host.power_cut())?;
+    let proof = causes(witness, "; fencing took ", || host.power_cut())?;
     ensure!(proof.contains("h3 is fenced"), "{proof}");
     cluster.lab.set_habit(host, None);
     run_elsewhere(cluster, &vms, &[host], hung)?;

@@ -249,6 +249,17 @@ fn fence_tests_are_no_failover_and_get_no_message() {
 }
 
 #[test]
+fn only_a_loss_that_nobody_asked_for_is_an_error() {
+    let serious = |scene: Scene| {
+        let events = scene.events.into_iter().filter(|it| !matches!(it.severity, Severity::Notice | Severity::Info));
+        Vec::from_iter(events.filter_map(|event| event.name))
+    };
+    assert_eq!(serious(fence_tests()), []);
+    assert_eq!(serious(fenced_on_request()), [EventName::EndedWithHost]);
+    assert!(serious(fenced_late()).starts_with(&[EventName::HostLost, EventName::FencingDecided]));
+}
+
+#[test]
 fn fencing_on_request_is_a_failover_if_the_host_has_vms() {
     let mut scene = fenced_on_request();
     let found = scene.failovers();
