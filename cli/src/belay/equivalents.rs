@@ -40,7 +40,7 @@ pub(super) const EQUIVALENTS: &[(&[&str], &[Suggestion])] = &[
     (&["uncordon", "undrain", "online", "node uncordon", "node online"], &[MAINTENANCE_OFF, STANDBY_OFF]),
     (&["unstandby", "node unstandby"], &[STANDBY_OFF]),
     (&["unmaintenance", "node unmaintenance"], &[MAINTENANCE_OFF]),
-    (&["nodes", "node status"], &[("belay node list", "list the hosts"), STATUS]),
+    (&["host", "hosts", "nodes", "node status"], &[("belay node list", "list the hosts"), STATUS, MAINTENANCE]),
     (
         &["delnode"],
         &[("belay leave", "drain this host and remove it"), ("belay node remove HOST", "remove a host that is gone")],
@@ -69,6 +69,11 @@ pub(super) const EQUIVALENTS: &[(&[&str], &[Suggestion])] = &[
         ],
     ),
     (&["set", "resource update"], &[("belay vm set VM SETTING=VALUE", "change a setting of a VM"), ENABLE, DISABLE]),
+    (
+        &["create", "vm create"],
+        &[("belay vm add NAME", "protect a VM that you have created with virt-install or Cockpit")],
+    ),
+    (&["destroy", "kill", "vm destroy", "vm kill"], &[("belay vm force-off VM", "kill a VM, and keep it stopped")]),
     (&["vm resize"], &[("belay vm edit VM", "change a VM's memory, CPUs or devices")]),
     (&["resource enable", "resource start", "vm start", "service start"], &[ENABLE]),
     (

@@ -24,6 +24,7 @@ mod install;
 mod invite;
 mod join;
 mod leave;
+mod load;
 mod lock;
 mod maintenance;
 mod metrics;
@@ -118,6 +119,7 @@ enum Command {
     Status(status::StatusOptions),
     Wait(wait::Wait),
     Top(top::Top),
+    Load(load::Load),
     Events(events::Events),
     Why(why::Why),
     #[command(flatten)]
@@ -260,6 +262,7 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Status(options) => status::run(&socket, &options, console),
         Command::Wait(options) => wait::run(&socket, &options, console),
         Command::Top(_) => top::run(&socket, move |words: &_, console: &mut _| run(words, old, console), console),
+        Command::Load(options) => load::run(&socket, &options, console),
         Command::Events(options) => events::run(&socket, &options, console),
         Command::Why(options) => why::run(&socket, &options, console),
         Command::Request(command) => requests::run(&socket, &command, console),

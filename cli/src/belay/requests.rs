@@ -1,17 +1,18 @@
 //! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `freeze`, `unfreeze` and `convalesce`: each sends a
-//! request for one VM or resource group.
+//! request for each of the named VMs or resource groups.
 //!
 //! The doc comments on the clap types are the `--help` texts.
 
+use crate::shared::client::Client;
 use crate::shared::console::{Console, Failure};
-use crate::shared::daemon::{connect_and_warn, named_member, named_service};
+use crate::shared::daemon::{connect, connect_and_warn, named_member, named_service};
 use crate::shared::names::service;
-use crate::shared::request::submit_and_report;
+use crate::shared::request::{one_at_a_time, submit_and_report};
 use crate::shared::submit::TimeoutOptions;
-use belay_proto::ServiceState;
 use belay_proto::control::Status;
 use belay_proto::entry::{Request, ServiceRequest};
 use belay_proto::text::word;
+use belay_proto::{ServiceName, ServiceState};
 use clap::{Args, Subcommand};
 use std::path::Path;
 
@@ -34,8 +35,9 @@ Belay asks the guest to shut down, and kills it if it is still running after its
 stop timeout (2 minutes by default), unless the VM has no_kill. Before Belay
 stops a service, it shuts down everything that depends on that service.
 
-Example:
-  belay disable vm:web1")]
+Examples:
+  belay disable vm:web1
+  belay disable web1 web2 db")]
     Disable(ServiceArgs),
     /// Stop a VM or service only until a host next joins or leaves
     #[command(after_help = "\
@@ -86,8 +88,10 @@ Example:
 /// The arguments of a request for a service.
 #[derive(Debug, Args)]
 pub(super) struct ServiceArgs {
-    /// The VM or service (vm:web1, service:db, or just web1 if the name is unambiguous)
-    service: String,
+    /// The VM or service (vm:web1, service:db, or just web1 if the name is unambiguous). Several are handled one at a
+    /// time, in this order
+    #[arg(required = true)]
+    service: Vec<String>,
     #[command(flatten)]
     patience: TimeoutOptions,
 }
@@ -115,8 +119,18 @@ impl RequestCommand {
         }
     }
 
+    fn services(&self, status: &Status) -> Result<Vec<ServiceName>, Failure> {
+        self.arguments().service.iter().map(|name| named_service(status, name)).collect()
+    }
+
+    /// The request that this command would send, for `belay simulate`.
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let service = named_service(status, &self.arguments().service)?;
+        let one = |_| Failure::new(2, "belay: write one --request for each VM or service");
+        let [service] = <[ServiceName; 1]>::try_from(self.services(status)?).map_err(one)?;
+        self.request_for(service, status)
+    }
+
+    fn request_for(&self, service: ServiceName, status: &Status) -> Result<Request, Failure> {
         let id = |name: &str| named_member(status, name).map(|member| member.id);
         let target = |to: &ServiceToArgs| to.to.as_deref().map(id).transpose();
         let request = match self {
@@ -137,12 +151,26 @@ impl RequestCommand {
 
 pub(super) fn run(socket: &Path, command: &RequestCommand, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = connect_and_warn(socket, console)?;
-    let request = command.request(&status)?;
-    let stopped = if matches!(command, RequestCommand::Stop(_)) { request.service().cloned() } else { None };
+    let (services, mut first) = (command.services(&status)?, Some((client, status)));
+    one_at_a_time(&services, console, |name, console| {
+        let (client, status) = first.take().map_or_else(|| connect(socket), Ok)?;
+        send(client, socket, command, name, &status, console)
+    })
+}
+
+fn send(
+    client: Client,
+    socket: &Path,
+    command: &RequestCommand,
+    name: &ServiceName,
+    status: &Status,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    let request = command.request_for(name.clone(), status)?;
     let exit_status =
-        submit_and_report(client, socket, request, command.arguments().patience.timeouts(), &status, console)?;
-    if let Some(name) = stopped
-        && service(&status, &name).is_some_and(|it| it.state != ServiceState::Disabled)
+        submit_and_report(client, socket, request, command.arguments().patience.timeouts(), status, console)?;
+    if matches!(command, RequestCommand::Stop(_))
+        && service(status, name).is_some_and(|it| it.state != ServiceState::Disabled)
     {
         let name = word(name.as_str());
         console.print(&format!("It stays stopped until a host joins or leaves, or a belayd restarts.\nTo keep it stopped: belay disable {name}\n"))?;

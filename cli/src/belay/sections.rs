@@ -16,7 +16,10 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
         "Monitor and diagnose",
         "[Find a fault](../guide/finding-a-fault.md), \
          [The console, notifications and backups](../guide/monitoring.md)",
-        &["status", "wait", "top", "events", "why", "doctor", "check", "simulate", "notify", "metrics", "report"],
+        &[
+            "status", "wait", "top", "load", "events", "why", "doctor", "check", "simulate", "notify", "metrics",
+            "report",
+        ],
     ),
     (
         "Start, stop and move VMs and services",

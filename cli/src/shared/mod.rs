@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 pub(crate) mod drain_plan;
 pub(crate) mod fence;
 pub(crate) mod forecast;
+pub(crate) mod load;
 pub(crate) mod lone_host;
 pub(crate) mod markdown;
 pub(crate) mod mode;

@@ -9,7 +9,7 @@ use super::planned::migration_bar;
 use super::submit::{Submitted, Timeouts, submit, submit_and_watch};
 use belay_proto::control::{Status, Verdict};
 use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
-use belay_proto::text::word;
+use belay_proto::text::{several, word};
 use belay_proto::{Code, ServiceName, ServiceState, Span};
 use std::io::Write;
 use std::ops::ControlFlow;
@@ -81,11 +81,39 @@ pub(crate) fn submit_and_report(
             Err(Failure::new(
                 TIMEOUT_STATUS,
                 format!(
-                    "belay: {what}: no outcome after {waited}; the request (id {id}) stays in force, see: belay {next}"
+                    "belay: {what}: no outcome after {waited}; the request (id {id}) remains pending, see: belay {next}"
                 ),
             ))
         }
     }
+}
+
+/// Does something for each service in turn. It goes on after a failure, but not after a timeout, and fails with the exit
+/// status of the last failure.
+pub(crate) fn one_at_a_time(
+    services: &[ServiceName],
+    console: &mut Console,
+    mut step: impl FnMut(&ServiceName, &mut Console) -> Result<u8, Failure>,
+) -> Result<u8, Failure> {
+    if let [only] = services {
+        return step(only, console);
+    }
+    let mut exit_status = 0;
+    for (done, service) in services.iter().enumerate() {
+        match step(service, console) {
+            Err(Failure::Message { text, status }) => {
+                console.print_error(&text);
+                exit_status = status;
+            }
+            other => drop(other?),
+        }
+        console.out.flush()?;
+        let left = Vec::from_iter(services.iter().skip(done + 1).map(ToString::to_string));
+        if exit_status == TIMEOUT_STATUS && !left.is_empty() {
+            return Err(Failure::new(TIMEOUT_STATUS, format!("belay: nothing was done for: {}", several(&left))));
+        }
+    }
+    if exit_status == 0 { Ok(0) } else { Err(Failure::new(exit_status, "")) }
 }
 
 /// Whether a request changes anything compared with `before`, for the `changed` field of `--json`.

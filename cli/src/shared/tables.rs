@@ -4,7 +4,7 @@ use super::console::Console;
 use super::names::members_by_id;
 use super::times::rough;
 use belay_proto::alarm::Alarm;
-use belay_proto::control::{MemberState, MemberStatus, ServiceStatus, Status};
+use belay_proto::control::{CopyFate, MemberState, MemberStatus, ServiceStatus, Status};
 use belay_proto::history::Severity;
 use belay_proto::kinds::Kinds;
 use belay_proto::migration::amount;
@@ -64,19 +64,63 @@ pub(crate) fn members(status: &Status, console: &Console) -> String {
     let colour = console.colour;
     let mut out = String::new();
     let widest = widest(status.members.iter().map(|member| member.name.as_str()));
+    let shared = shared_gaps(status);
     for member in &status.members {
         let (word, color) = state_word(member);
         let word = paint(&format!("{word:8}"), color, colour);
         let mut notes = Vec::from_iter(member.local.then_some("this host"));
         notes.extend((!member.configured).then_some("not in cluster.conf"));
         notes.extend(member_notes(member));
-        let unprotected = member.unprotected.as_ref().map(|reason| format!("UNPROTECTED: {reason}"));
-        let unprotected = unprotected.map(|text| paint(&text, Colour::Attention, colour));
+        let unprotected = unprotected_note(member, &shared).map(|text| paint(&text, Colour::Attention, colour));
         notes.extend(unprotected.as_deref());
         let row = format!("  {:>3}  {:widest$}  {word}  {}", member.id.0, member.name, notes.join("; "));
         let _ = writeln!(out, "{}", console.wrap(row.trim_end(), widest + 19));
     }
+    for line in shared_gap_lines(status, &shared) {
+        let _ = writeln!(out, "{}", console.wrap(&paint(&format!("  {line}"), Colour::Attention, colour), 4));
+    }
     out
+}
+
+/// The reasons for which several hosts are unprotected, each with those hosts.
+pub(crate) type SharedGaps<'a> = BTreeMap<String, Vec<&'a str>>;
+
+pub(crate) fn shared_gaps(status: &Status) -> SharedGaps<'_> {
+    let mut gaps = SharedGaps::new();
+    for host in &status.members {
+        let Some(reason) = &host.unprotected else { continue };
+        // A reason may end with a command that names the host.
+        let general = reason.strip_suffix(&format!(" {}", host.name)).map(|start| format!("{start} HOST"));
+        gaps.entry(general.unwrap_or_else(|| reason.clone())).or_default().push(&host.name);
+    }
+    gaps.retain(|_, hosts| hosts.len() > 1);
+    gaps
+}
+
+/// The note in the row of an unprotected host. It has the reason unless other hosts share that.
+pub(crate) fn unprotected_note(host: &MemberStatus, shared: &SharedGaps<'_>) -> Option<String> {
+    let is_shared = shared.values().flatten().any(|name| *name == host.name);
+    host.unprotected
+        .as_ref()
+        .map(|why| if is_shared { "UNPROTECTED".to_owned() } else { format!("UNPROTECTED: {why}") })
+}
+
+pub(crate) fn shared_gap_lines(status: &Status, shared: &SharedGaps<'_>) -> Vec<String> {
+    let line = |(reason, hosts): (&String, &Vec<&str>)| {
+        let hosts = if hosts.len() == status.members.len() { "all hosts".to_owned() } else { hosts.join(", ") };
+        format!("For {hosts}: {reason}")
+    };
+    shared.iter().map(line).collect()
+}
+
+/// A measured share as a table cell.
+pub(crate) fn percent(percent: Option<u64>) -> String {
+    percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent} %"))
+}
+
+/// An amount of memory as a table cell.
+pub(crate) fn mib(mib: Option<u64>) -> String {
+    mib.map_or_else(|| "-".to_owned(), |mib| amount(mib.saturating_mul(1 << 20)))
 }
 
 /// The notes in a member's row. The detail normally starts with the mode, such as maintenance. If it is about something
@@ -107,12 +151,16 @@ pub(crate) enum Urgency {
     /// It is running, but it is frozen, partly stopped, or has been restarted.
     Noted,
     Healthy,
+    /// An administrator has switched it off.
+    Disabled,
 }
 
 pub(crate) fn urgency(service: &ServiceStatus) -> Urgency {
     let problem = service.state == ServiceState::Failed || service.guarded.is_some() || !service.copies.is_empty();
     if problem || service.waiting.is_some() || service.serving().is_fault() {
         Urgency::Problem
+    } else if service.state == ServiceState::Disabled {
+        Urgency::Disabled
     } else if service.state != ServiceState::Started || service.serving() != Serving::Yes {
         Urgency::NotRunning
     } else if service.frozen || service.partial || service.restarts > 0 {
@@ -298,7 +346,12 @@ pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &s
     }
     for copy in &service.copies {
         let place = names.get(&copy.node).copied().unwrap_or("an unknown member");
-        notes.push(format!("A COPY on {place} {}", copy.fate.describe()));
+        notes.push(match (service.state, &*service.copies) {
+            (ServiceState::Disabled, [_]) if copy.fate == CopyFate::LeftAlone => {
+                format!("RUNS on {place}, unprotected")
+            }
+            _ => format!("A COPY on {place} {}", copy.fate.describe()),
+        });
     }
     notes
 }

@@ -15,7 +15,18 @@ pub(crate) fn virsh(
     words: &[&str],
     prepare: impl FnOnce(Program) -> Program,
 ) -> Result<String, Failure> {
-    let program = Program::new("virsh", ANSWERS_WITHIN).args(["--quiet", "--connect", uri]).args(words);
+    virsh_within(ANSWERS_WITHIN, host, uri, words, prepare)
+}
+
+/// The same with another time limit.
+pub(crate) fn virsh_within(
+    limit: Duration,
+    host: &str,
+    uri: &str,
+    words: &[&str],
+    prepare: impl FnOnce(Program) -> Program,
+) -> Result<String, Failure> {
+    let program = Program::new("virsh", limit).args(["--quiet", "--connect", uri]).args(words);
     let ended = prepare(program).run().map_err(Failure::of)?;
     let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
     if ended.status.success() {

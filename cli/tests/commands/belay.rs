@@ -291,6 +291,31 @@ fn each_command_sends_its_request() {
 }
 
 #[test]
+fn several_vms_get_one_request_each_unless_a_name_is_wrong() {
+    let world = TestCluster::new(Script::new(alpha()));
+    assert_ne!(run(world.socket(), 80, "belay disable guest1 nosuch").status, 0);
+    assert!(world.daemon.submitted.lock().unwrap().is_empty());
+    assert_eq!(run(world.socket(), 80, "belay disable mail guest1").status, 0);
+    let submitted = world.daemon.submitted.lock().unwrap();
+    let names = Vec::from_iter(submitted.iter().map(|it| it.request.service().unwrap().name()));
+    assert_eq!(names, ["mail", "guest1"]);
+}
+
+#[test]
+fn a_remark_that_several_hosts_share_stands_once() {
+    let mut status = alpha();
+    for host in &mut status.members[..2] {
+        host.unprotected = Some(format!("it was never fenced: belay fence test {}", host.name));
+    }
+    let out = run(TestCluster::new(Script::new(status)).socket(), 80, "belay status").out;
+    assert_eq!((out.matches("UNPROTECTED").count(), out.matches("never fenced").count()), (2, 1), "{out}");
+    assert!(
+        out.contains("For node1.example.com, node2.example.com: it was never fenced: belay fence test HOST"),
+        "{out}"
+    );
+}
+
+#[test]
 fn a_limited_wait_ends_and_leaves_the_request_in_force() {
     let folder = tempfile::tempdir().unwrap();
     // The daemon takes the request and never answers.
@@ -308,7 +333,7 @@ fn a_limited_wait_ends_and_leaves_the_request_in_force() {
     });
     let said = run(&socket, 80, "belay stop guest1 --wait 1s");
     assert_eq!(said.status, 124);
-    assert!(said.err.contains("no outcome after 1s") && said.err.contains("stays in force"), "{said}");
+    assert!(said.err.contains("no outcome after 1s") && said.err.contains("remains pending"), "{said}");
     daemon.join().unwrap();
 }
 

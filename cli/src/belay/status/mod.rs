@@ -81,7 +81,7 @@ fn order_alarms_as_0_2(status: &mut Status) {
 pub(super) fn screen(status: &Status, console: &Console) -> String {
     let mut out = console.wrap(&heading(status, &members_by_id(status), console), 2);
     out.push_str(&attention(&forecast::alarms(status), console));
-    out.push_str("\nMembers\n");
+    out.push_str("\nHosts\n");
     out.push_str(&members(status, console));
     let kinds = Kinds::in_cluster(status).plural();
     let mut shown: Vec<&ServiceStatus> = status.services.iter().collect();
@@ -95,7 +95,7 @@ pub(super) fn screen(status: &Status, console: &Console) -> String {
         shown.retain(|service| !is_coming(status, &service.name) || !service.copies.is_empty());
     }
     if !status.services.is_empty() {
-        out.push_str("\nServices\n");
+        let _ = writeln!(out, "\n{}", Kinds::in_cluster(status).capital());
         out.push_str(&services(&shown, status, console.terminal, console));
     }
     if let Some(forecast) = many {

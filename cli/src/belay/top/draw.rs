@@ -1,10 +1,10 @@
 //! Draws the view. The smallest terminal that shows everything has 80 columns and 24 lines.
 
-use super::view::{Popup, View};
+use super::view::{Order, Popup, View};
 use crate::shared::names::short_names;
 use crate::shared::tables::{
-    Colour, age, alarm_paint, event_paint, member_notes, running, runs_with_trouble, service_notes, service_paint,
-    service_word, state_word,
+    Colour, age, alarm_paint, event_paint, member_notes, mib, percent, running, runs_with_trouble, service_notes,
+    service_paint, service_word, shared_gap_lines, shared_gaps, state_word, unprotected_note,
 };
 use crate::shared::times::{clock, rough};
 use crate::shared::warning;
@@ -16,11 +16,14 @@ use belay_proto::{Span, Timestamp};
 use jiff::tz::TimeZone;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
-use ratatui::style::{Color, Modifier, Style, Stylize};
+use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::{Line, Text};
 use ratatui::widgets::{Block, Cell, Clear, Paragraph, Row, Table, Wrap};
 use std::collections::BTreeSet;
 
+/// From this width on, a table has room for both the load and the notes.
+const WIDE: u16 = 110;
+const SPACING: u16 = 2;
 const KEYS: [&str; 2] = [
     " Enter why  e enable  d disable  s stop  r restart  m migrate  z (un)freeze",
     " ↑↓ move  / filter  o order  h why a host  M maintenance of a host  q quit",
@@ -101,7 +104,9 @@ fn head(view: &View, now: Timestamp, width: u16) -> Vec<Line<'static>> {
     let is_bad = alarms.iter().any(|alarm| alarm.critical) || status.services.iter().any(|it| it.serving().is_fault());
     let mut lines =
         vec![if is_stale || !status.quorate || is_bad { title.white().on_red() } else { title.black().on_green() }];
-    for text in status.forecast.iter().map(|forecast| forecast::line(status, forecast)).chain(planned::line(status)) {
+    let gaps = shared_gap_lines(status, &shared_gaps(status));
+    let forecast = status.forecast.iter().map(|forecast| forecast::line(status, forecast));
+    for text in forecast.chain(planned::line(status)).chain(gaps) {
         lines.push(Line::from(format!(" {}", cut(&text, width.into()))).style(style(Colour::Attention)));
     }
     let mut warn =
@@ -144,31 +149,62 @@ fn draw_hosts(frame: &mut Frame, hosts: Vec<&MemberStatus>, view: &View, area: R
     let title = if hidden == 0 { "Host".to_owned() } else { format!("Host ({hidden} more)") };
     let names = short_names(&view.status);
     let width = column(&title, hosts.iter().filter_map(|host| names.get(&host.id).copied()));
+    let shared = shared_gaps(&view.status);
     let rows = hosts.into_iter().map(|host| {
         let (word, paint) = state_word(host);
         let here = view.status.services.iter().filter(|service| service.owner == Some(host.id)).count();
-        let mut notes: Vec<String> = member_notes(host).map(str::to_owned).collect();
-        notes.extend(host.unprotected.as_ref().map(|reason| format!("UNPROTECTED: {reason}")));
+        let notes = member_notes(host).map(str::to_owned).chain(unprotected_note(host, &shared));
         let name = names.get(&host.id).copied().unwrap_or_default();
-        let notes = cut(&notes.join("; "), usize::from(area.width.saturating_sub(width + 42)));
-        Row::new([
-            Cell::from(format!(" {name}")),
-            Cell::from(word).style(style(paint)),
-            Cell::from(format!("{here:>8}")),
-            Cell::from(memory(host)),
-            Cell::from(notes).style(style(Colour::Attention)),
-        ])
+        TableRow {
+            cells: [
+                Cell::from(format!(" {name}")),
+                Cell::from(word).style(style(paint)),
+                Cell::from(format!("{here:>8}")),
+                Cell::from(memory(host)),
+            ],
+            load: view.load_on(host).map_or((None, None), |load| (load.cpu_percent, load.used_mib)),
+            notes: Vec::from_iter(notes).join("; "),
+            notes_style: style(Colour::Attention),
+            is_selected: false,
+        }
     });
-    let widths = [
-        Constraint::Length(width),
-        Constraint::Length(11),
-        Constraint::Length(8),
-        Constraint::Length(15),
-        Constraint::Fill(1),
-    ];
-    let header =
-        heading([format!(" {title}"), "State".into(), "Services".into(), "Memory (GiB)".into(), String::new()]);
-    frame.render_widget(Table::new(rows, widths).header(header).column_spacing(2), area);
+    let columns = [(&*format!(" {title}"), width), ("State", 7), ("Services", 8), ("Allocated (GiB)", 15)];
+    frame.render_widget(table(columns, "", rows.collect(), area.width >= WIDE, area.width), area);
+}
+
+/// A row of the table of hosts or of services.
+struct TableRow<'a> {
+    cells: [Cell<'a>; 4],
+    /// The measured use of CPU in percent, and of memory in MiB.
+    load: (Option<u64>, Option<u64>),
+    notes: String,
+    notes_style: Style,
+    is_selected: bool,
+}
+
+/// Lays out `columns`, which are titles and widths, then the load, and then the notes under the title `last`.
+///
+/// Notes say what is wrong, so the load gives way to them unless `needs_load` is set.
+fn table<'a>(
+    columns: [(&str, u16); 4],
+    last: &str,
+    rows: Vec<TableRow<'a>>,
+    needs_load: bool,
+    width: u16,
+) -> Table<'a> {
+    let shows_load = needs_load || rows.iter().all(|row| row.notes.is_empty());
+    let load = [("   CPU", 6), ("   Memory", 9)].into_iter().take(if shows_load { 2 } else { 0 });
+    let (titles, widths): (Vec<&str>, Vec<u16>) = columns.into_iter().chain(load).unzip();
+    let notes_width = usize::from(width.saturating_sub(widths.iter().map(|width| width + SPACING).sum()));
+    let rows = rows.into_iter().map(|TableRow { cells, load: (cpu, memory), notes, notes_style, is_selected }| {
+        let load = [format!("{:>6}", percent(cpu)), format!("{:>9}", mib(memory))].map(Cell::from);
+        let notes = Cell::from(cut(&notes, notes_width)).style(notes_style);
+        let row = Row::new(cells.into_iter().chain(load).take(widths.len()).chain([notes]));
+        if is_selected { row.reversed() } else { row }
+    });
+    let header = Row::new(titles.into_iter().chain([last]).map(str::to_owned)).bold().underlined();
+    let constraints = widths.iter().copied().map(Constraint::Length).chain([Constraint::Fill(1)]);
+    Table::new(rows, constraints).header(header).column_spacing(SPACING)
 }
 
 /// The memory that is allocated to services on a host, and its total.
@@ -178,10 +214,6 @@ fn memory(host: &MemberStatus) -> String {
         Some(total) if host.online => format!("{} of {}", gib(host.used_mib), gib(total)),
         _ => "-".to_owned(),
     }
-}
-
-fn heading<const N: usize>(titles: [String; N]) -> Row<'static> {
-    Row::new(titles).style(Style::new().add_modifier(Modifier::BOLD | Modifier::UNDERLINED))
 }
 
 /// The width of a column of names.
@@ -200,7 +232,6 @@ fn draw_services(frame: &mut Frame, view: &View, now: Timestamp, area: Rect) {
     let host = |service: &ServiceStatus| service.owner.map_or("-", |owner| names.get(&owner).copied().unwrap_or("?"));
     let name_width = column("Service", shown.iter().map(|service| service.name.as_str()));
     let host_width = column("Host", shown.iter().map(|service| host(service)));
-    let notes_width = usize::from(area.width.saturating_sub(name_width + host_width + 25));
     let mut told = BTreeSet::new();
     let rows = shown.iter().enumerate().map(|(at, service)| {
         let waits = service.waiting.as_ref().map(|reason| {
@@ -212,32 +243,29 @@ fn draw_services(frame: &mut Frame, view: &View, now: Timestamp, area: Rect) {
             }
         });
         let notes: Vec<String> = waits.into_iter().chain(service_notes(service, &names)).collect();
-        let since = age(service, &view.status, now);
-        let row = Row::new([
-            Cell::from(format!(" {}", service.name)),
-            Cell::from(service_word(service)).style(style(service_paint(service))),
-            Cell::from(host(service)),
-            Cell::from(format!("{since:>6}")),
-            Cell::from(cut(&notes.join("; "), notes_width)),
-        ]);
-        if first + at == selected { row.reversed() } else { row }
+        let (since, load) = (age(service, &view.status, now), view.load_of(service));
+        TableRow {
+            cells: [
+                Cell::from(format!(" {}", service.name)),
+                Cell::from(service_word(service)).style(style(service_paint(service))),
+                Cell::from(host(service)),
+                Cell::from(format!("{since:>6}")),
+            ],
+            load: (load.cpu_percent, load.used_mib),
+            notes: notes.join("; "),
+            notes_style: Style::new(),
+            is_selected: first + at == selected,
+        }
     });
-    let rows: Vec<Row> = rows.collect();
     let filter = match (view.typing, view.filter.as_str()) {
         (true, filter) => format!("filter: {filter}_"),
         (false, "") => view.order.word().to_owned(),
         (false, filter) => format!("filter: {filter} (Esc: all)"),
     };
     let range = format!("{}-{} of {}, {filter}", (first + 1).min(services.len()), first + shown.len(), services.len());
-    let widths = [
-        Constraint::Length(name_width),
-        Constraint::Length(11),
-        Constraint::Length(host_width),
-        Constraint::Length(6),
-        Constraint::Fill(1),
-    ];
-    let header = heading([" Service".into(), "State".into(), "Host".into(), " Since".into(), range]);
-    frame.render_widget(Table::new(rows, widths).header(header).column_spacing(2), area);
+    let columns = [(" Service", name_width), ("State", 11), ("Host", host_width), (" Since", 6)];
+    let needs_load = area.width >= WIDE || matches!(view.order, Order::Cpu | Order::Memory);
+    frame.render_widget(table(columns, &range, rows.collect(), needs_load, area.width), area);
 }
 
 fn draw_history(frame: &mut Frame, view: &View, zone: &TimeZone, area: Rect) {

@@ -3,6 +3,7 @@
 
 use super::view::Event;
 use crate::shared::client::{Client, ClientError};
+use crate::shared::load::Meter;
 use belay_proto::control::{EventsParameters, EventsReply};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::Sender;
@@ -22,10 +23,11 @@ const RECONNECT_AFTER: Duration = Duration::from_millis(500);
 /// The events to fetch at the beginning.
 const PAST_EVENTS: u32 = 50;
 
-/// Spawns the thread that sends the status and the events to the view.
+/// Spawns the thread that sends the status, the events and the measured load to the view.
 pub(super) fn start(socket: PathBuf, sender: Sender<Event>) {
     thread::spawn(move || {
-        while let Err(problem) = follow(&socket, &sender) {
+        let mut meter = Meter::default();
+        while let Err(problem) = follow(&socket, &sender, &mut meter) {
             if sender.send(Event::Disconnected(problem.to_string())).is_err() {
                 return;
             }
@@ -35,11 +37,13 @@ pub(super) fn start(socket: PathBuf, sender: Sender<Event>) {
 }
 
 /// Feeds the view until the connection fails. Returns `Ok` when the view has been closed.
-fn follow(socket: &Path, sender: &Sender<Event>) -> Result<(), ClientError> {
+fn follow(socket: &Path, sender: &Sender<Event>, meter: &mut Meter) -> Result<(), ClientError> {
     let parameters = EventsParameters { last: Some(PAST_EVENTS), ..EventsParameters::default() };
     let (EventsReply { mut events }, mut replies) = Client::connect(socket)?.stream(&parameters)?;
     loop {
         let status = Client::connect(socket)?.status()?;
+        let loads = sender.clone();
+        meter.measure(socket, &status, &move |load| drop(loads.send(Event::Load(load))));
         let services = u32::try_from(status.services.len()).unwrap_or(u32::MAX);
         let pause = PAUSE_PER_SERVICE.saturating_mul(services).clamp(BATCH_PAUSE, LONGEST_PAUSE);
         if sender.send(Event::Update { status: Box::new(status), events: std::mem::take(&mut events) }).is_err() {

@@ -2,6 +2,7 @@
 
 use super::draw;
 use super::view::{Effect, Event, View};
+use crate::shared::load::{HostLoad, VmLoad};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{Forecast, MemberState, MemberStatus, Phase, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
@@ -115,6 +116,15 @@ fn view() -> View {
     ];
     let mut view = View::new(status.clone(), NOW);
     view.apply(Event::Update { status: Box::new(status), events }, NOW);
+    for host in view.status.members.clone() {
+        let vm = |(number, vm): (u64, &ServiceStatus)| {
+            (vm.name.name().to_owned(), VmLoad { cpu_percent: Some(number * 9), used_mib: Some(4096 - number * 100) })
+        };
+        let vms = (0..).zip(&view.status.services).filter(|(_, vm)| vm.owner == Some(host.id)).map(vm).collect();
+        let load =
+            HostLoad { host: host.name, cpu_percent: Some(37), used_mib: Some(9000), vms, ..HostLoad::default() };
+        view.apply(Event::Load(load), NOW);
+    }
     view
 }
 

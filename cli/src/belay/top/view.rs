@@ -1,6 +1,7 @@
 //! The state of the `belay top` screen, and its key bindings. It changes only in response to events, and does no I/O.
 
 use crate::shared::forecast::is_coming;
+use crate::shared::load::{HostLoad, VmLoad};
 use crate::shared::names::members_by_id;
 use crate::shared::tables::{service_word, urgency};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
@@ -8,6 +9,8 @@ use belay_proto::history::HistoryEvent;
 use belay_proto::text::command as line;
 use belay_proto::{NodeMode, ServiceName, ServiceState, Timestamp};
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// How many cluster events are kept for display.
 const EVENTS_KEPT: usize = 50;
@@ -20,6 +23,8 @@ pub(super) enum Event {
         status: Box<Status>,
         events: Vec<HistoryEvent>,
     },
+    /// A host has been measured.
+    Load(HostLoad),
     /// The daemon does not answer.
     Disconnected(String),
     /// A command printed something.
@@ -47,6 +52,8 @@ pub(super) enum Order {
     Urgency,
     Name,
     Host,
+    Cpu,
+    Memory,
 }
 
 impl Order {
@@ -55,6 +62,8 @@ impl Order {
             Self::Urgency => "problems first",
             Self::Name => "by name",
             Self::Host => "by host",
+            Self::Cpu => "by CPU use",
+            Self::Memory => "by memory use",
         }
     }
 
@@ -62,7 +71,9 @@ impl Order {
         match self {
             Self::Urgency => Self::Name,
             Self::Name => Self::Host,
-            Self::Host => Self::Urgency,
+            Self::Host => Self::Cpu,
+            Self::Cpu => Self::Memory,
+            Self::Memory => Self::Urgency,
         }
     }
 }
@@ -81,6 +92,8 @@ pub(super) struct View {
     /// When the status arrived, by this host's clock.
     pub(super) seen: Timestamp,
     pub(super) events: Vec<HistoryEvent>,
+    /// The latest measurement of each host, by its name.
+    loads: BTreeMap<String, HostLoad>,
     /// Why the daemon does not answer.
     pub(super) away: Option<String>,
     pub(super) selected: Option<ServiceName>,
@@ -99,6 +112,7 @@ impl View {
             status,
             seen: now,
             events: Vec::new(),
+            loads: BTreeMap::new(),
             away: None,
             selected: None,
             filter: String::new(),
@@ -126,8 +140,22 @@ impl View {
             }
             Order::Name => {}
             Order::Host => services.sort_by_key(|service| host(service)),
+            Order::Cpu => services.sort_by_cached_key(|service| Reverse(self.load_of(service).cpu_percent)),
+            Order::Memory => services.sort_by_cached_key(|service| Reverse(self.load_of(service).used_mib)),
         }
         services
+    }
+
+    /// The measurement of a host, unless that may be outdated.
+    pub(super) fn load_on(&self, host: &MemberStatus) -> Option<&HostLoad> {
+        if host.online && self.away.is_none() { self.loads.get(&host.name) } else { None }
+    }
+
+    pub(super) fn load_of(&self, service: &ServiceStatus) -> VmLoad {
+        let is_vm = service.name.kind() == ServiceName::VM;
+        let host = self.status.members.iter().find(|host| is_vm && Some(host.id) == service.owner);
+        let host = host.and_then(|host| self.load_on(host));
+        host.and_then(|host| host.vms.get(service.name.name())).copied().unwrap_or_default()
     }
 
     /// The position of the selected service. If it is gone, that of the first one.
@@ -153,6 +181,7 @@ impl View {
                 self.events.drain(..self.events.len().saturating_sub(EVENTS_KEPT));
                 self.select(self.position());
             }
+            Event::Load(load) => drop(self.loads.insert(load.host.clone(), load)),
             Event::Disconnected(problem) => self.away = Some(problem),
             Event::Output { command, text } => self.add_output(&command, &text),
             Event::Redraw => {}

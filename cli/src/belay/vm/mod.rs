@@ -4,6 +4,7 @@ mod add;
 mod baseline;
 mod definition;
 mod disk;
+mod force_off;
 mod list;
 mod options;
 mod other_host;
@@ -17,6 +18,7 @@ use crate::shared::client::status_at;
 use crate::shared::config::change::{self, Outcome};
 use crate::shared::config::difference::print_text;
 use crate::shared::config::edits::{Setting, make, names_and_settings, set};
+use crate::shared::config::if_needed::IdempotentOptions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::names::find_service;
 use crate::shared::request::run_for_cluster;
@@ -39,22 +41,18 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
             add::run(socket, vms, &settings, file.as_deref(), how, console).map(Outcome::status)
         }
         VmCommand::Console { name, screen } => other_host::console(socket, &vm(&name, socket)?, screen, console),
+        VmCommand::Screenshot { name, file } => {
+            other_host::screenshot(socket, &vm(&name, socket)?, file.as_deref(), console)
+        }
+        VmCommand::ForceOff { names, yes } => {
+            let vms = names.iter().map(|name| vm(name, socket)).collect::<Result<Vec<_>, _>>()?;
+            force_off::run(socket, &vms, yes, console)
+        }
         VmCommand::Set { name, settings, approval } => {
             explain_sizes(&settings, console)?;
             make(socket, &set(&Subject::Vm(bare(&name, socket)), settings), approval, console)
         }
-        VmCommand::Remove { name, how } => {
-            let name = bare(&name, socket);
-            let edits = [Edit::RemoveVm(name.clone())];
-            if how.is_done(socket, &format!("vm:{name}"), &edits, console)? {
-                return Ok(0);
-            }
-            let outcome = change::apply_edits(socket, &edits, identity, how.approval, console)?;
-            if outcome == Outcome::Applied {
-                definition::tell_where_it_is_kept(&name, socket, console)?;
-            }
-            Ok(outcome.status())
-        }
+        VmCommand::Remove { name, how } => remove(socket, &name, how, console),
         VmCommand::Rename { name, new_name, approval } => {
             rename::run(&defined(&name)?, &named(new_name.strip_prefix("vm:").unwrap_or(&new_name))?, approval, console)
         }
@@ -84,6 +82,24 @@ pub(super) fn run(socket: &Path, command: VmCommand, console: &mut Console) -> R
         }
         VmCommand::History { name } => defined(&name)?.history(console),
     }
+}
+
+fn remove(socket: &Path, names: &[String], how: IdempotentOptions, console: &mut Console) -> Result<u8, Failure> {
+    let mut removed = Vec::new();
+    for name in BTreeSet::from_iter(names.iter().map(|name| bare(name, socket))) {
+        if !how.is_done(socket, &format!("vm:{name}"), &[Edit::RemoveVm(name.clone())], console)? {
+            removed.push(name);
+        }
+    }
+    if removed.is_empty() {
+        return Ok(0);
+    }
+    let edits = Vec::from_iter(removed.iter().cloned().map(Edit::RemoveVm));
+    let outcome = change::apply_edits(socket, &edits, identity, how.approval, console)?;
+    if outcome == Outcome::Applied {
+        removed.iter().try_for_each(|name| definition::tell_where_it_is_kept(name, socket, console))?;
+    }
+    Ok(outcome.status())
 }
 
 /// Resolves a typed name to libvirt's. It may have the `vm:` prefix, or be in the percent-encoded plain form that the

@@ -33,6 +33,35 @@ Examples:
         #[arg(long)]
         screen: bool,
     },
+    /// Save a picture of a VM's screen, from any host
+    #[command(after_help = "\
+The picture is a PNG file, or a PPM file with an old version of QEMU. Only its
+owner may read the file, because a screen can show secrets.
+
+Examples:
+  belay vm screenshot web1 web1.png
+  belay vm screenshot web1 --json      print the picture in Base64")]
+    Screenshot {
+        /// The VM, which need not be protected
+        name: String,
+        /// A new file for the picture
+        file: Option<PathBuf>,
+    },
+    /// Kill VMs without a shutdown, and keep them stopped until they are enabled
+    #[command(after_help = "\
+This is like pulling the plug: data that a guest has not yet written to disk is
+lost. It also ends the wait of a `belay disable` whose guest does not shut down.
+
+Example:
+  belay vm force-off web1")]
+    ForceOff {
+        /// The VMs
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Protect VMs with high availability
     #[command(after_help = "\
 By default, Belay restarts a protected VM on the same host if it crashes, and on
@@ -82,11 +111,12 @@ Examples:
         #[command(flatten)]
         approval: Approval,
     },
-    /// Stop protecting a VM; it keeps running, but is not restarted or failed over
+    /// Stop protecting VMs; they keep running, but are not restarted or failed over
     #[command(after_help = "Example:\n  belay disable vm:web2 && belay vm remove web2      stop it first")]
     Remove {
-        /// The VM
-        name: String,
+        /// The VMs
+        #[arg(required = true)]
+        name: Vec<String>,
         #[command(flatten)]
         how: IdempotentOptions,
     },

@@ -6,6 +6,7 @@ use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::{connect_and_warn, named_service};
 use crate::shared::names::{member_name, service};
 use crate::shared::virsh::{LOCAL_URI, virsh};
+use base64ct::{Base64, Encoding};
 use belay_config::corosync;
 use belay_config::definition::{portable, portable_running};
 use belay_config::model::libvirt_uri;
@@ -13,7 +14,12 @@ use belay_proto::agent::DomainDefinition;
 use belay_proto::control::Status;
 use belay_proto::{NodeId, ServiceName};
 use belay_system::program::Program;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::Serialize;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -65,15 +71,54 @@ impl Domain {
         virsh(&self.host, &self.uri, words, Program::in_foreground)
     }
 
-    /// The UUID of the running domain. Commands use it because virsh would take a name such as `101` for the id of
-    /// another domain.
-    fn uuid(&self) -> Result<String, Failure> {
+    /// The domain of a VM that is running, whether Belay protects it or not.
+    fn running(vm: &ServiceName, socket: &Path, console: &mut Console) -> Result<Self, Failure> {
+        let (_, status) = connect_and_warn(socket, console)?;
+        let host = match host_of_unmanaged(&status, vm.name())? {
+            Some(host) => host,
+            None => service(&status, &named_service(&status, vm.as_str())?)
+                .and_then(|it| it.owner)
+                .ok_or_else(|| Failure::of(format!("{vm} is not running; see: belay status")))?,
+        };
+        Self::on(host, vm, socket, &status)
+    }
+
+    /// The UUID of the domain, if it is running. Commands use it because virsh would take a name such as `101` for the
+    /// id of another domain.
+    fn find(&self) -> Result<Option<String>, Failure> {
         let list = self.virsh(&["list", "--uuid", "--name"])?;
         let found =
             list.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| name.trim() == self.name.trim());
-        found
-            .map(|(uuid, _)| uuid.to_owned())
-            .ok_or_else(|| Failure::of(format!("{} is no longer running on {}", self.name, self.host)))
+        Ok(found.map(|(uuid, _)| uuid.to_owned()))
+    }
+
+    fn uuid(&self) -> Result<String, Failure> {
+        self.find()?.ok_or_else(|| Failure::of(format!("{} is no longer running on {}", self.name, self.host)))
+    }
+
+    pub(super) fn ensure_reachable(&self) -> Result<(), Failure> {
+        self.find().map(drop)
+    }
+
+    /// Kills the domain, unless it has exited by itself.
+    pub(super) fn destroy(&self) -> Result<(), Failure> {
+        let Some(uuid) = self.find()? else { return Ok(()) };
+        match self.virsh(&["destroy", &uuid]) {
+            Err(failure) if self.find()?.is_some() => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    /// The bytes of a picture of its first screen.
+    fn screenshot(&self) -> Result<Vec<u8>, Failure> {
+        let cannot = |error| Failure::cannot("hold the picture in memory", &error);
+        // virsh writes only to a file. A memfd needs no cleanup, and no other user can open it.
+        let mut file = File::from(memfd_create("screen", MFdFlags::MFD_CLOEXEC).map_err(|it| cannot(it.into()))?);
+        let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
+        self.virsh(&["screenshot", &self.uuid()?, "--file", &path])?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes).map_err(cannot)?;
+        Ok(bytes)
     }
 
     pub(super) fn definition(&self) -> Result<DomainDefinition, Failure> {
@@ -98,14 +143,7 @@ struct Screen {
 
 /// `belay vm console`.
 pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &mut Console) -> Result<u8, Failure> {
-    let (_, status) = connect_and_warn(socket, console)?;
-    let host = match host_of_unmanaged(&status, vm.name())? {
-        Some(host) => host,
-        None => service(&status, &named_service(&status, vm.as_str())?)
-            .and_then(|it| it.owner)
-            .ok_or_else(|| Failure::of(format!("{vm} is not running; see: belay status")))?,
-    };
-    let domain = Domain::on(host, vm, socket, &status)?;
+    let domain = Domain::running(vm, socket, console)?;
     let uuid = domain.uuid()?;
     let has_serial = || domain.virsh(&["ttyconsole", &uuid]).is_ok_and(|device| !device.trim().is_empty());
     if !screen && console.terminal && console.json.is_none() && has_serial() {
@@ -130,6 +168,36 @@ pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &m
             domain.name, it.display, it.host
         ))
     })?;
+    Ok(0)
+}
+
+#[derive(Serialize)]
+struct Picture {
+    host: String,
+    format: &'static str,
+    base64: Option<String>,
+}
+
+/// `belay vm screenshot`.
+pub(super) fn screenshot(
+    socket: &Path,
+    vm: &ServiceName,
+    file: Option<&Path>,
+    console: &mut Console,
+) -> Result<u8, Failure> {
+    if file.is_none() && console.json.is_none() {
+        return Err(Failure::new(2, "belay: name a file for the picture, or add --json"));
+    }
+    let domain = Domain::running(vm, socket, console)?;
+    let bytes = domain.screenshot()?;
+    if let Some(file) = file {
+        let new = File::options().write(true).create_new(true).mode(0o600).open(file);
+        new.and_then(|mut new| new.write_all(&bytes)).map_err(|error| Failure::of_file("write", file, &error))?;
+    }
+    let format = if bytes.starts_with(b"\x89PNG") { "PNG" } else { "PPM" };
+    let picture = Picture { host: domain.host, format, base64: file.is_none().then(|| Base64::encode_string(&bytes)) };
+    console
+        .print_result(&picture, |it, _| plain(&format!("Saved the screen of {vm} on {} as {format}.\n", it.host)))?;
     Ok(0)
 }
 

@@ -128,7 +128,7 @@ fn update(file: PathBuf, socket: &Path, console: &mut Console) -> Result<(), Fai
         // An equal version is refused too, because another administrator may have applied a change with the same
         // number.
         let text = format!(
-            "{} has config_version {own}, and version {before} is in force: raise it, or use: belay config apply",
+            "{} has config_version {own}, and version {before} is active: raise it, or use: belay config apply",
             file.display()
         );
         return Err(failed(text));

@@ -285,7 +285,7 @@ pub(crate) fn apply_validated(
         return Ok(Outcome::Overtaken);
     } else if replaces != present {
         let text = format!(
-            "belay: {name} was made for version {replaces}, and version {present} is in force.\n\
+            "belay: {name} was made for version {replaces}, and version {present} is active.\n\
              See what has changed since: belay config diff {replaces} {present}\n\
              Take these changes over if you want to keep them. Then set config_version to {}, and apply it again.",
             present + 1
@@ -323,6 +323,8 @@ pub(crate) fn apply_validated(
     };
     if let (Ok(old), Ok(new)) = (cluster_of(&old), cluster_of(&text)) {
         console.print(&safeguards::warnings(&old, &new, &status))?;
+        // On standard error, so that `ccs_tool update` shows these too.
+        safeguards::left_unprotected(&new, &status.members).iter().for_each(|warning| console.print_error(warning));
     }
     if let Some((file, _)) = other_edit {
         console
@@ -343,7 +345,7 @@ pub(crate) fn apply_validated(
     }
     // `submit_expecting` opens a new connection. The daemon closes idle ones, and the administrator may have
     // read the preview for a long time.
-    let (what, handled) = (format!("version {version} is not in force"), is_repeated.then_some(Code::Again));
+    let (what, handled) = (format!("version {version} was not applied"), is_repeated.then_some(Code::Again));
     if submit_expecting(socket, request, (&what, handled.as_slice()), None, console)?.code == Code::Again {
         return Ok(Outcome::Overtaken);
     }

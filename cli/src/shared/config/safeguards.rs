@@ -4,8 +4,9 @@ use crate::shared::witness::needs_heartbeat;
 use belay_config::Cluster;
 use belay_config::model::{FenceDevice, Node};
 use belay_proto::control::{MemberStatus, Status};
-use belay_proto::text::clean;
+use belay_proto::text::{clean, command};
 use belay_proto::witness::WitnessStatus;
+use belay_proto::{ServiceName, UnmanagedVm};
 
 /// A line for each such effect of the change from `old` to `new`.
 pub(crate) fn warnings(old: &Cluster, new: &Cluster, status: &Status) -> String {
@@ -16,6 +17,22 @@ fn of_hosts(old: &Cluster, new: &Cluster, hosts: &[MemberStatus], witnesses: &[W
     let remaining = hosts.iter().filter(|host| new.nodes.contains_key(&host.id));
     let of_host = |host| [stays_blocked(old, new, host), lacks_tie_breaker(old, new, witnesses, host)];
     remaining.flat_map(of_host).flatten().map(|text| format!("warning: {}\n", clean(&text))).collect()
+}
+
+/// A warning for each running VM that the change adds with `autostart="0"`, and thus as disabled.
+pub(crate) fn left_unprotected(new: &Cluster, hosts: &[MemberStatus]) -> Vec<String> {
+    let running = hosts.iter().flat_map(|host| host.unmanaged_vms.iter().map(move |vm| (host, vm)));
+    let warning = |(host, vm): (&MemberStatus, &UnmanagedVm)| {
+        let (name, _) = new.services.iter().find(|(name, service)| {
+            name.kind() == ServiceName::VM && name.name() == vm.name && !service.policy.autostart
+        })?;
+        let enable = command(&["belay", "enable", name.as_str()]);
+        Some(format!(
+            "warning: {name} is running on {}, but with autostart=\"0\" it stays unprotected until you run: {enable}",
+            host.name
+        ))
+    };
+    running.filter_map(warning).collect()
 }
 
 /// A host removes itself from Ceph's blocklist when it boots, and needs the fence device for that.
@@ -92,6 +109,19 @@ mod tests {
         );
         assert!(said(&with, &text(3, ""), false).starts_with("warning: n2 may be on Ceph's blocklist"));
         assert_eq!([said(&with, &text(3, ""), true), said(&with, &with, false)], ["", ""]);
+    }
+
+    #[test]
+    fn a_running_vm_that_is_added_as_disabled_is_named() {
+        let mut hosts = WhatIf::cold(&text(2, ""), &BTreeSet::new()).unwrap().0.state().member_statuses(NodeId(1));
+        hosts[1].unmanaged_vms = ["a", "b"].map(|name| UnmanagedVm { name: name.into(), size: None }).into();
+        let vms = "<rm><vm name='a' autostart='0'/><vm name='b'/><vm name='off' autostart='0'/></rm></cluster>";
+        let new = belay_config::read("cluster.conf", &text(2, "").replace("</cluster>", vms)).cluster.unwrap();
+        let found = left_unprotected(&new, &hosts);
+        assert!(
+            matches!(&*found, [it] if it.contains("vm:a is running on n2") && it.ends_with("enable vm:a")),
+            "{found:?}"
+        );
     }
 
     #[test]
