@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { Plan } from "./change";
+import { ChangeDialog, Plan } from "./change";
 import { type Cluster, useCluster } from "./cluster";
 import { type Ended, type Running, belay } from "./commands";
 import { Events } from "./failover-page";
@@ -62,7 +62,17 @@ function usePlan(words: string[] | undefined, asRoot: boolean): Ended | undefine
   return plans[key];
 }
 
-export function ActionDialog({ cluster, action, onClose }: { cluster: Cluster; action: Action; onClose: () => void }) {
+interface DialogProps {
+  cluster: Cluster;
+  action: Action;
+  onClose: () => void;
+}
+
+export function ActionDialog(props: DialogProps) {
+  return props.action.change ? <ChangeDialog change={props.action} onClose={props.onClose} /> : <RequestDialog {...props} />;
+}
+
+function RequestDialog({ cluster, action, onClose }: DialogProps) {
   const [typed, setTyped] = useState("");
   const [running, setRunning] = useState<Running>();
   const [output, setOutput] = useState("");

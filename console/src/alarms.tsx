@@ -6,20 +6,21 @@ import { BALANCE, wordsOfBalance } from "./balance";
 import type { Cluster } from "./cluster";
 import { alarmsOf } from "./forecast";
 import type { Alarm, Member } from "./interface";
-import { kindsIn } from "./kinds";
+import { capital, kindsIn } from "./kinds";
 import { withRisks } from "./maintenance";
 import { consoleOf } from "./other-consoles";
 import { usePaged } from "./paging";
 import { ABORT, RESUME, SKIP, presentPatch } from "./patch";
 import { Alert, Button, type Tone } from "./patternfly";
-import { untested } from "./protection";
+import { gapsOf, untested } from "./protection";
 import { convalesce } from "./requests";
-import { clock, short, word } from "./words";
+import { clock, list, short, word } from "./words";
 
 interface Shown {
   /** Stays the same when the text changes, so that a button keeps the focus. */
   subject: string;
   tone: Tone;
+  title: string;
   text: string;
   actions: Action[];
   /** The host whose console can do what this one cannot. */
@@ -98,45 +99,67 @@ export function acknowledge(host: string): Action {
 
 export const switchOn = (host: string): Action => ({ title: `Power on ${host}`, words: ["switch-on", host, "--no-wait"] });
 
-const SHOWN = 3;
+const SPELLINGS: Record<string, string> = { vm: "VM", vms: "VMs", qemu: "QEMU", cpu: "CPU", tpm: "TPM", nfs: "NFS", config: "configuration" };
 
-export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Action) => void }) {
-  const [all, showAll] = useState(false);
+/** `Host not fenced: node2`, from the alarm's name and what it is about. An older daemon sends no name. */
+export function titleOf({ name, hosts, services }: Alarm): string {
+  const words = capital((name || "alarm").split("-").map((word) => SPELLINGS[word] ?? word).join(" "));
+  const subjects = name.startsWith("host-") || services.length === 0 ? hosts : services.map(short);
+  return subjects.length > 0 ? `${words}: ${list(subjects, 3)}` : words;
+}
+
+function shownAlarm(alarm: Alarm, members: Member[]): Shown {
+  const subject = [alarm.name, ...alarm.hosts, ...alarm.services].join(" ");
+  return { subject, tone: alarm.critical ? "danger" : "warning", title: titleOf(alarm), text: alarm.text, actions: actionsOf(alarm, members) };
+}
+
+function ofCluster(cluster: Cluster): Shown[] {
   const status = cluster.status!;
   const alarms: Shown[] = [];
   if (!status.quorate) {
     const missing = status.members.filter((member) => !member.online).map((member) => member.name);
-    const text = `No quorum: ${kindsIn(status).all} cannot be started or moved. A host with an armed watchdog resets itself; on other hosts they keep running. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
-    alarms.push({ subject: "no-quorum", tone: "danger", text, actions: [] });
+    const text = `${capital(kindsIn(status).all)} cannot be started or moved. A host with an armed watchdog resets itself; on other hosts they keep running. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
+    alarms.push({ subject: "no-quorum", tone: "danger", title: "No quorum", text, actions: [] });
   }
   if (status.disarmed) {
     const { until, reason, by } = status.disarmed;
     const text = `Until ${clock(until)}, lost hosts are not fenced, and their ${kindsIn(status).all} do not fail over: ${reason} (${by})`;
-    alarms.push({ subject: "cluster-disarmed", tone: "warning", text, actions: [ARM] });
+    alarms.push({ subject: "cluster-disarmed", tone: "warning", title: "Fencing and failover are suspended", text, actions: [ARM] });
   }
   for (const alarm of alarmsOf(status)) {
     // The time in this one stands still while nothing happens.
-    if (alarm.name === "cluster-disarmed") continue;
-    const subject = [alarm.name, ...alarm.hosts, ...alarm.services].join(" ");
-    alarms.push({ subject, tone: alarm.critical ? "danger" : "warning", text: alarm.text, actions: actionsOf(alarm, status.members) });
+    if (alarm.name !== "cluster-disarmed") alarms.push(shownAlarm(alarm, status.members));
+  }
+  for (const { hosts, reason, actions } of gapsOf(status.members)) {
+    alarms.push({ subject: `unprotected ${hosts.join(" ")}`, tone: "warning", title: `Not protected: ${list(hosts, 3)}`, text: capital(reason), actions });
   }
   alarms.sort((one, other) => Number(other.tone === "danger") - Number(one.tone === "danger"));
   // This is no time for a test of fencing.
   const notice = alarms[0]?.tone !== "danger" && untested(status.members);
-  if (notice) alarms.push({ subject: "untested", tone: "info", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
+  if (notice) alarms.push({ subject: "untested", tone: "info", title: "Fencing needs a test", text: notice.text, actions: notice.action ? [notice.action] : [], from: notice.from });
   if (status.balance && alarms[0]?.tone !== "danger" && !presentPatch(status)) {
-    alarms.push({ subject: "balance", tone: "info", text: wordsOfBalance(status.balance, cluster.nameOf), actions: [BALANCE] });
+    alarms.push({ subject: "balance", tone: "info", title: "The load is uneven", text: wordsOfBalance(status.balance, cluster.nameOf), actions: [BALANCE] });
   }
+  return alarms;
+}
+
+const SHOWN = 3;
+
+/** With `service`, it shows only the alarms about that VM or service. */
+export function AlarmList({ cluster, service, act }: { cluster: Cluster; service?: string; act: (action: Action) => void }) {
+  const [all, showAll] = useState(false);
+  const { alarm_details = [], members } = cluster.status!;
+  const alarms = service ? alarm_details.filter(({ services }) => services.includes(service)).map((alarm) => shownAlarm(alarm, members)) : ofCluster(cluster);
   const [paged, more] = usePaged(alarms);
   const shown = all ? paged : alarms.slice(0, SHOWN);
   return (
     <div class="alarms" role="region" aria-label="Alarms" aria-live="polite">
-      {shown.map(({ subject, tone, text, actions, from }, at) => (
+      {shown.map(({ subject, tone, title, text, actions, from }, at) => (
         <Alert
           // Several alarms can have the same subject.
           key={`${subject} ${shown.slice(0, at).filter((other) => other.subject === subject).length}`}
           tone={tone}
-          title={text}
+          title={title}
           actions={
             from ? (
               <a href={consoleOf(from)} target="_top">
@@ -151,7 +174,9 @@ export function AlarmList({ cluster, act }: { cluster: Cluster; act: (action: Ac
               ))
             )
           }
-        />
+        >
+          {text}
+        </Alert>
       ))}
       {all && more}
       {alarms.length > SHOWN && (

@@ -14,5 +14,5 @@ export const BALANCE: Action = {
 export function wordsOfBalance(move: BalanceMove, nameOf: (host: number) => string): string {
   const load = (host: number, thousandths: number) => `${nameOf(host)} is ${Math.round(thousandths / 10)} % full`;
   const vms = list([move.vm, ...move.with].map(short));
-  return `The load is uneven: ${load(move.from, move.from_load)}, and ${load(move.to, move.to_load)}. ${vms} could migrate.`;
+  return `${load(move.from, move.from_load)}, and ${load(move.to, move.to_load)}. ${vms} could migrate.`;
 }

@@ -3,10 +3,11 @@
 import { useMemo, useState } from "preact/hooks";
 import { type Action, ActionDialog } from "./action";
 import { AlarmList } from "./alarms";
-import { ChangeDialog } from "./change";
 import type { Cluster } from "./cluster";
 import { HostTable } from "./hosts";
 import { isTree } from "./kinds";
+import { useSizes } from "./listed";
+import { useLoads } from "./load";
 import { PatchCard, presentPatch } from "./patch";
 import { Card } from "./patternfly";
 import { ServiceTable } from "./services";
@@ -21,15 +22,16 @@ export function ClusterPage({ cluster, survival }: { cluster: Cluster; survival:
   const vms = useMemo(() => services.filter(({ name }) => !isTree(name)), [services]);
   const patch = presentPatch(cluster.status!);
   const unmanaged = unmanagedIn(cluster.status!);
+  const [loads, sizes] = [useLoads(cluster), useSizes(cluster)];
   return (
     <div class="stack">
       <AlarmList cluster={cluster} act={act} />
       {patch && <PatchCard cluster={cluster} patch={patch} act={act} />}
       <div class="columns">
-        <HostTable cluster={cluster} act={act} />
+        <HostTable cluster={cluster} loads={loads} act={act} />
         <div class="stack">
           {trees.length > 0 && <ServiceTable cluster={cluster} kind="service" services={trees} survival={survival} act={act} />}
-          <ServiceTable cluster={cluster} kind="VM" services={vms} survival={survival} act={act} />
+          <ServiceTable cluster={cluster} kind="VM" services={vms} measured={{ loads, sizes }} survival={survival} act={act} />
           {unmanaged.length > 0 && (
             <Card title={`${count(unmanaged.length, "VM")} that Belay does not protect`}>
               <UnmanagedTable cluster={cluster} vms={unmanaged} act={act} />
@@ -37,10 +39,7 @@ export function ClusterPage({ cluster, survival }: { cluster: Cluster; survival:
           )}
         </div>
       </div>
-      {action?.change && <ChangeDialog change={action} onClose={() => act(undefined)} />}
-      {action && !action.change && (
-        <ActionDialog key={action.title} cluster={cluster} action={action} onClose={() => act(undefined)} />
-      )}
+      {action && <ActionDialog key={action.title} cluster={cluster} action={action} onClose={() => act(undefined)} />}
     </div>
   );
 }

@@ -8,7 +8,7 @@ export interface Problem {
 
 export interface Channel {
   send(data: Uint8Array | string): void;
-  close(): void;
+  close(problem?: string): void;
   addEventListener(event: "message", listener: (event: unknown, data: Uint8Array | string) => void): void;
   addEventListener(event: "close", listener: (event: unknown, problem: Problem) => void): void;
 }
@@ -25,19 +25,18 @@ export interface Permission {
 }
 
 export interface Cockpit {
-  channel(options: {
-    payload: "stream";
-    unix: string;
-    binary: true;
-    superuser?: "require";
-  }): Channel;
+  channel(
+    options: { payload: "stream"; binary: true; superuser?: "require" | "try" } & ({ unix: string } | { spawn: string[]; environ: string[]; pty: true }),
+  ): Channel;
   spawn(
     command: string[],
     options?: { superuser?: "require" | "try"; err?: "out" | "message" | "ignore"; environ?: string[] },
   ): Process;
   permission(options: { admin: true }): Permission;
   location: { path: string[]; go(path: string[]): void };
-  addEventListener(event: "locationchanged", listener: () => void): void;
+  hidden: boolean;
+  addEventListener(event: "locationchanged" | "visibilitychange", listener: () => void): void;
+  removeEventListener(event: "visibilitychange", listener: () => void): void;
   jump(path: string): void;
   manifests?: Record<string, unknown>;
 }

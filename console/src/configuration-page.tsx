@@ -5,6 +5,7 @@ import { type Change, ChangeDialog } from "./change";
 import type { Cluster } from "./cluster";
 import { ask, run } from "./commands";
 import { type Domain, DomainDetails, NewDomain } from "./domains";
+import { FallbackCard, WitnessForm } from "./fallback";
 import { FenceDeviceForm } from "./fence-device-form";
 import { Invitation } from "./invitation";
 import { bare, isTree, pathOf } from "./kinds";
@@ -39,7 +40,7 @@ interface Parts {
   free: string[];
 }
 
-type Open = "invitation" | "device" | "domain" | "rule" | "service" | "messages" | "text" | undefined;
+type Open = "invitation" | "device" | FenceDevice | "witness" | "domain" | "rule" | "service" | "messages" | "text" | undefined;
 
 export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
   const [parts, setParts] = useState<Parts>();
@@ -135,11 +136,19 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
               <Cell label="Device">{device.name}</Cell>
               <Cell label="Agent">{device.agent}</Cell>
               <Cell label="Fences">{device.hosts.join(", ")}</Cell>
-              <Cell label="">{remove(`Remove ${device.name}`, "fence-device", "remove", device.name)}</Cell>
+              <Cell label="">
+                <span class="links">
+                  <Button kind="link" label={`Change ${device.name}`} onClick={() => setOpen(device)}>
+                    Change
+                  </Button>
+                  {remove(`Remove ${device.name}`, "fence-device", "remove", device.name)}
+                </span>
+              </Cell>
             </Row>
           ))}
         </Table>
       </Card>
+      <FallbackCard status={status} change={setChange} setUpWitness={() => setOpen("witness")} />
       <Card title="Failover domains" actions={<Button onClick={() => setOpen("domain")}>Add a domain</Button>}>
         {parts.domains.map((domain) => (
           <DomainDetails key={JSON.stringify(domain)} domain={domain} names={names} change={setChange} />
@@ -169,6 +178,8 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
       </Card>
       {open === "invitation" && <Invitation onClose={close} />}
       {open === "device" && <FenceDeviceForm hosts={hosts} change={setChange} onClose={close} />}
+      {typeof open === "object" && <FenceDeviceForm hosts={hosts} device={open} change={setChange} onClose={close} />}
+      {open === "witness" && <WitnessForm hosts={hosts.length} change={setChange} onClose={close} />}
       {open === "domain" && <NewDomain hosts={hosts} change={setChange} onClose={close} />}
       {open === "rule" && <RuleForm vms={vms} change={setChange} onClose={close} />}
       {open === "service" && <ServiceForm domains={parts.domains.map(({ name }) => name)} change={setChange} onClose={close} />}
@@ -179,7 +190,7 @@ export function ConfigurationPage({ cluster }: { cluster: Cluster }) {
           change={change}
           onClose={(made) => {
             setChange(undefined);
-            // What was typed stays until it is in force.
+            // What was typed stays until it is applied.
             if (made) close();
           }}
         />

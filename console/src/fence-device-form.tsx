@@ -1,4 +1,4 @@
-/** A new fence device. The agent itself says which settings it has. */
+/** A new fence device, or new settings for one. The agent itself says which settings it has. */
 
 import { useEffect, useState } from "preact/hooks";
 import type { Change } from "./change";
@@ -21,6 +21,12 @@ const HIDDEN = /^(action|plug|port|nodename|method|verbose.*|debug.*|version|hel
 const COMMON = ["ip", "ipaddr", "username", "login", "password", "passwd", "lanplus", "ssl", "ssl_insecure"];
 /** Old names of the same settings. */
 const OLD: Record<string, string> = { ipaddr: "ip", login: "username", passwd: "password" };
+
+const SWITCH = [
+  { value: "", text: "unchanged" },
+  { value: "1", text: "yes" },
+  { value: "0", text: "no" },
+];
 
 function parameters(metadata: string): Parameter[] {
   // Some agents print warnings of their Python first.
@@ -47,13 +53,15 @@ function parameters(metadata: string): Parameter[] {
 
 interface Props {
   hosts: string[];
+  /** The device to change. */
+  device?: { name: string; agent: string } | undefined;
   change: (change: Change) => void;
   onClose: () => void;
 }
 
-export function FenceDeviceForm({ hosts, change, onClose }: Props) {
+export function FenceDeviceForm({ hosts, device, change, onClose }: Props) {
   const [agents, setAgents] = useState<string[]>([]);
-  const [agent, setAgent] = useState("fence_ipmilan");
+  const [agent, setAgent] = useState(device?.agent ?? "fence_ipmilan");
   const [settings, setSettings] = useState<Parameter[]>([]);
   const [values, setValues] = useState<Record<string, string>>({});
   const [name, setName] = useState("");
@@ -80,7 +88,7 @@ export function FenceDeviceForm({ hosts, change, onClose }: Props) {
 
   const set = settings.flatMap((setting) => {
     const value = values[setting.name] ?? "";
-    return value && value !== setting.initial ? [{ ...setting, value }] : [];
+    return value && (device || value !== setting.initial) ? [{ ...setting, value }] : [];
   });
   const ask = () => {
     setTest("runs");
@@ -92,26 +100,33 @@ export function FenceDeviceForm({ hosts, change, onClose }: Props) {
     const words = set.map(({ name, secret, value }) => (secret ? name : `${name}=${value}`));
     const secrets = set.filter(({ secret }) => secret).map(({ value }) => `${value}\n`);
     const method = port ? `${host},port=${port}` : host;
-    change({
-      title: `Add ${name}`,
-      words: ["fence-device", "add", name, agent, ...words, "--host", method],
-      input: secrets.join(""),
-    });
+    const input = secrets.join("");
+    if (device) change({ title: `Change ${device.name}`, words: ["fence-device", "set", device.name, ...words], input });
+    else change({ title: `Add ${name}`, words: ["fence-device", "add", name, agent, ...words, "--host", method], input });
   };
   const missing = settings.find((setting) => setting.required && !setting.initial && !values[setting.name]);
-  const refused = (!name && "Name the device first") || (missing && `“${missing.text}” is missing`);
+  const refused = device ? set.length === 0 && "Enter a new value first" : (!name && "Name the device first") || (missing && `“${missing.text}” is missing`);
   const shown = settings.filter((setting) => all || setting.required || COMMON.includes(setting.name));
   return (
-    <Dialog title="Add a fence device" onClose={onClose}>
+    <Dialog title={device ? `Change ${device.name}` : "Add a fence device"} onClose={onClose}>
       <DialogBody>
         <div class="pf-v6-c-form">
-          <Select label="Host that this device fences" value={host} options={hosts} onInput={setHost} />
-          <Select label="Agent" value={agent} options={agents.length > 0 ? agents : [agent]} onInput={setAgent} />
-          <Input label="Name" value={name} onInput={setName} required placeholder={`bmc-${host}`} />
+          {device ? (
+            <p>Enter only the settings that change. The others keep their values.</p>
+          ) : (
+            <>
+              <Select label="Host that this device fences" value={host} options={hosts} onInput={setHost} />
+              <Select label="Agent" value={agent} options={agents.length > 0 ? agents : [agent]} onInput={setAgent} />
+              <Input label="Name" value={name} onInput={setName} required placeholder={`bmc-${host}`} />
+            </>
+          )}
           {shown.map((setting) => {
-            const value = values[setting.name] ?? setting.initial;
+            const value = values[setting.name] ?? (device ? "" : setting.initial);
             const onInput = (value: string) => setValues({ ...values, [setting.name]: value });
             const label = setting.text;
+            if (setting.isSwitch && device) {
+              return <Select key={setting.name} label={label} value={value} options={SWITCH} onInput={onInput} />;
+            }
             if (setting.isSwitch) {
               const on = /^(1|true|yes|on)$/i.test(value);
               return <Checkbox key={setting.name} label={label} checked={on} onInput={(on) => onInput(on ? "1" : "0")} />;
@@ -125,12 +140,12 @@ export function FenceDeviceForm({ hosts, change, onClose }: Props) {
                 label={label}
                 value={value}
                 onInput={onInput}
-                required={setting.required}
+                required={setting.required && !device}
                 secret={setting.secret}
               />
             );
           })}
-          <Input label="Port or plug of the host, if the device has several" value={port} onInput={setPort} />
+          {!device && <Input label="Port or plug of the host, if the device has several" value={port} onInput={setPort} />}
           <Checkbox label="Show all settings of the agent" checked={all} onInput={showAll} />
         </div>
       </DialogBody>
@@ -143,9 +158,11 @@ export function FenceDeviceForm({ hosts, change, onClose }: Props) {
         </Alert>
       )}
       <NextButtons disabledBecause={refused} onNext={add} onClose={onClose}>
-        <Button disabledBecause={test === "runs" && "The test is running"} onClick={ask}>
-          Test it
-        </Button>
+        {!device && (
+          <Button disabledBecause={test === "runs" && "The test is running"} onClick={ask}>
+            Test it
+          </Button>
+        )}
       </NextButtons>
     </Dialog>
   );

@@ -7,18 +7,19 @@ import { BALANCE } from "./balance";
 import type { Cluster } from "./cluster";
 import type { Member } from "./interface";
 import { type Kinds, kindsOf } from "./kinds";
+import { type HostLoad, type Loads, loadOn } from "./load";
 import { withRisks } from "./maintenance";
 import { Menu } from "./menu";
 import { PATCH, presentPatch } from "./patch";
 import { Button, Card, Dialog, DialogBody, Input, Label, Meter, NextButtons, Select } from "./patternfly";
-import { fenceTest, isUntested } from "./protection";
+import { fenceTest, gapsOf, isUntested } from "./protection";
 import { TONES, gib, urgencyOfHost, wordOfHost } from "./words";
 
 const SHOWN = 8;
 
 const isBad = (host: Member) => urgencyOfHost(host) > 1;
 
-export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Action) => void }) {
+export function HostTable({ cluster, loads, act }: { cluster: Cluster; loads: Loads; act: (action: Action) => void }) {
   const [all, showAll] = useState(false);
   const [disarming, disarm] = useState(false);
   const { members, services, disarmed } = cluster.status!;
@@ -26,6 +27,7 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
   const running = new Map<number | null, string[]>(members.map(({ id }) => [id, []]));
   for (const { name, owner } of services) running.get(owner)?.push(name);
   const refused = whyNot(cluster);
+  const told = new Set(gapsOf(members).flatMap(({ hosts }) => hosts));
   return (
     <Card
       title={members.length > 3 ? `${members.length} hosts` : "Hosts"}
@@ -39,7 +41,7 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
     >
       <ul class="hosts">
         {(all ? sorted : sorted.slice(0, SHOWN)).map((host) => (
-          <Host key={host.id} host={host} has={kindsOf(running.get(host.id) ?? [])} refused={(action) => whyNot(cluster, action)} act={act} />
+          <Host key={host.id} host={host} has={kindsOf(running.get(host.id) ?? [])} load={loadOn(loads, host)} isTold={told.has(host.name)} refused={(action) => whyNot(cluster, action)} act={act} />
         ))}
       </ul>
       {members.length > SHOWN && (
@@ -61,12 +63,15 @@ export function HostTable({ cluster, act }: { cluster: Cluster; act: (action: Ac
 interface HostProps {
   host: Member;
   has: Kinds;
+  load: HostLoad | undefined;
+  /** The list of alarms says why it is unprotected. */
+  isTold: boolean;
   refused: (action: Action) => string | false;
   act: (action: Action) => void;
 }
 
 function Host(props: HostProps) {
-  const { host, has, refused, act } = props;
+  const { host, has, load, isTold, refused, act } = props;
   const { name, mode, memory_mib: total, used_mib: used } = host;
   const state = wordOfHost(host);
   const unmanaged = host.unmanaged_vms?.length ?? 0;
@@ -102,18 +107,38 @@ function Host(props: HostProps) {
         {unmanaged > 0 && `, ${unmanaged} more not protected`}
         {total !== null && (
           <>
-            , <span class="unbroken">{`${gib(used)} of ${gib(total)} GiB`}</span>
+            , <span class="unbroken">{`${gib(used)} of ${gib(total)} GiB allocated`}</span>
           </>
         )}
       </span>
-      {total !== null && <Meter share={total && used / total} />}
+      {load && !load.error ? <Measured load={load} /> : total !== null && <Meter share={total && used / total} />}
+      {load?.error && <p class="note" title={load.error}>Its load cannot be measured now.</p>}
       {host.detail && <p class="note">{host.detail}</p>}
-      {host.unprotected && !isUntested(host) && (
+      {host.unprotected && !isUntested(host) && !isTold && (
         <p class="note" title={`If this host fails, its ${has.all} may not fail over automatically`}>
           Not protected: {host.unprotected}
         </p>
       )}
     </li>
+  );
+}
+
+function Measured({ load: { cpu_percent: cpu, used_mib: used, memory_mib: total } }: { load: HostLoad }) {
+  return (
+    <div class="measured">
+      {cpu !== null && (
+        <span>
+          CPU {cpu} %
+          <Meter share={cpu / 100} />
+        </span>
+      )}
+      {used !== null && total !== null && (
+        <span>
+          Memory {gib(used)} GiB
+          <Meter share={total && used / total} />
+        </span>
+      )}
+    </div>
   );
 }
 

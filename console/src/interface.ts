@@ -61,6 +61,8 @@ export interface Service {
   partial: boolean;
   owner: number | null;
   last_owner: number | null;
+  /** The host that last ran it, and has its definition. An older daemon does not say. */
+  ran_on?: number | null;
   /** It began at `transition`. An older daemon does not say. */
   migration?: { to: number; transfer?: Transfer | null } | null;
   restarts: number;
@@ -128,6 +130,7 @@ export interface Status {
   forecast?: Forecast;
   balance?: BalanceMove | null;
   patch?: Patch | null;
+  witnesses?: { path: string; votes?: boolean }[];
   alarms: string[];
   /** An older daemon sends none. */
   alarm_details?: Alarm[];

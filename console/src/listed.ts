@@ -1,4 +1,4 @@
-/** What the configuration in force says about one VM or service. */
+/** What the active configuration says about VMs and services. */
 
 import { useEffect, useState } from "preact/hooks";
 import type { Cluster } from "./cluster";
@@ -40,4 +40,26 @@ export function useListed(cluster: Cluster, name: string): Listed | string {
     };
   }, [name, news, cluster.status!.config_version, cluster.rights, Boolean(cluster.away)]);
   return found;
+}
+
+export type Size = Pick<Listed, "memory_mib" | "vcpus">;
+
+/** The size of each VM, for users who may see it. */
+export function useSizes(cluster: Cluster): ReadonlyMap<string, Size> {
+  const [sizes, setSizes] = useState(new Map<string, Size>());
+  // The page keeps only the latest events, so this also changes when that event is dropped.
+  const defined = cluster.events.filter(({ name }) => name === "definition-in-force").at(-1);
+  useEffect(() => {
+    if (cluster.rights === "read") return;
+    let isCurrent = true;
+    ask<Listed[]>(["vm", "list"], { asRoot: cluster.asRoot }).then(
+      (all) => isCurrent && setSizes(new Map(all.map(({ name, memory_mib = null, vcpus = null }) => [name, { memory_mib, vcpus }]))),
+      // The table is of use without the sizes, and the VM's own page says what is wrong.
+      () => {},
+    );
+    return () => {
+      isCurrent = false;
+    };
+  }, [defined, cluster.status!.config_version, cluster.rights, Boolean(cluster.away)]);
+  return sizes;
 }

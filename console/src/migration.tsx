@@ -10,6 +10,9 @@ export function amount(bytes: number): string {
   return mib < 1024 ? `${mib} MiB` : `${(Math.floor((mib * 10) / 1024) / 10).toFixed(1)} GiB`;
 }
 
+/** The same for MiB, or nothing if they are not known. */
+export const mib = (mib: number | null | undefined) => (mib == null ? "" : amount(mib * 2 ** 20));
+
 /** `1m20s`; empty below a second. */
 function duration(seconds: number): string {
   const parts = { d: seconds / 86_400, h: (seconds / 3600) % 24, m: (seconds / 60) % 60, s: seconds % 60 };

@@ -293,6 +293,11 @@ export function Checkbox(props: { label: string; checked: boolean; onInput: (che
   );
 }
 
+/** A check box that selects a row, or all of them. */
+export function Tick({ label, checked, onInput }: { label: string; checked: boolean; onInput: (checked: boolean) => void }) {
+  return <input class="tick" type="checkbox" aria-label={label} checked={checked} onChange={(event) => onInput(event.currentTarget.checked)} />;
+}
+
 /** Names with their values. */
 export function Facts({ facts }: { facts: [string, string][] }) {
   return (
@@ -307,16 +312,43 @@ export function Facts({ facts }: { facts: [string, string][] }) {
   );
 }
 
-export function Table({ head, label, children }: { head: string[]; label: string; children: ComponentChildren }) {
+/** The column by which a table is sorted. */
+export interface Order {
+  by: string;
+  descending: boolean;
+}
+
+interface TableProps {
+  head: string[];
+  label: string;
+  /** The columns that sort the table when their title is pressed. */
+  sorting?: { columns: string[]; order: Order | undefined; onSort: (column: string) => void };
+  /** What stands before the first title. */
+  corner?: ComponentChildren;
+  children: ComponentChildren;
+}
+
+export function Table({ head, label, sorting, corner, children }: TableProps) {
   return (
     <table class="pf-v6-c-table pf-m-compact" aria-label={label}>
       <thead class="pf-v6-c-table__thead">
         <tr class="pf-v6-c-table__tr">
-          {head.map((title) => (
-            <th key={title} class="pf-v6-c-table__th" scope="col">
-              {title || <span class="pf-v6-screen-reader">Actions</span>}
-            </th>
-          ))}
+          {head.map((title, at) => {
+            const order = sorting?.order?.by === title ? (sorting.order.descending ? "descending" : "ascending") : undefined;
+            return (
+              <th key={title} class="pf-v6-c-table__th" scope="col" aria-sort={order}>
+                {at === 0 && corner}
+                {sorting?.columns.includes(title) ? (
+                  <button type="button" class="sort" aria-label={`Sort by ${title}`} onClick={() => sorting.onSort(title)}>
+                    {title}
+                    {order && (order === "ascending" ? " ↑" : " ↓")}
+                  </button>
+                ) : (
+                  title || <span class="pf-v6-screen-reader">Actions</span>
+                )}
+              </th>
+            );
+          })}
         </tr>
       </thead>
       <tbody class="pf-v6-c-table__tbody">{children}</tbody>

@@ -1,4 +1,4 @@
-/** Hosts that were never fenced: one sentence for all of them, and the next step. */
+/** Hosts whose VMs might not fail over: one remark for all that have the same reason, and the next step. */
 
 import type { Action } from "./action";
 import type { Member } from "./interface";
@@ -6,6 +6,28 @@ import { list } from "./words";
 
 /** How the daemon begins its reason if the next step for a host is a test. */
 export const NEVER_FENCED = "it was never fenced";
+
+/** How it begins its reason if a host needs a fallback for its BMC. */
+export const BMC_ALONE = "its BMC alone does not cover a loss of power";
+
+export const USE_WATCHDOG: Action = { title: "Use the watchdog", words: ["fence-device", "fallback", "watchdog"], change: true };
+export const ACCEPT_RISK: Action = { title: "Rely on the BMCs alone", words: ["fence-device", "fallback", "none"], change: true };
+
+export interface Gap {
+  hosts: string[];
+  reason: string;
+  actions: Action[];
+}
+
+/** The reasons other than a missing test that several hosts share, or that a button resolves. */
+export function gapsOf(members: Member[]): Gap[] {
+  const hosts = new Map<string, string[]>();
+  for (const { name, unprotected: reason } of members.filter((host) => !isUntested(host))) {
+    if (reason) hosts.set(reason, [...(hosts.get(reason) ?? []), name]);
+  }
+  const gaps = [...hosts].map(([reason, hosts]) => ({ hosts, reason, actions: reason.startsWith(BMC_ALONE) ? [USE_WATCHDOG, ACCEPT_RISK] : [] }));
+  return gaps.filter(({ hosts, actions }) => hosts.length > 1 || actions.length > 0);
+}
 
 export const isUntested = (host: Member) => host.unprotected?.startsWith(NEVER_FENCED) ?? false;
 

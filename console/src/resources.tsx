@@ -1,4 +1,4 @@
-/** The resources of a service, as the configuration in force has them. */
+/** The resources of a service, as the active configuration has them. */
 
 import type { Listed } from "./listed";
 import { Card, Cell, Row, Table } from "./patternfly";

@@ -2,14 +2,15 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionButton, ActionDialog, whyNot } from "./action";
-import { cockpit } from "./cockpit";
+import { AlarmList } from "./alarms";
 import type { Cluster } from "./cluster";
 import { Events } from "./failover-page";
+import { GuestCards } from "./guest";
 import type { Why } from "./interface";
 import { bare, isTree } from "./kinds";
 import { useListed } from "./listed";
+import { MachinesLink } from "./machines";
 import { MigrationProgress } from "./migration";
-import { consoleOf } from "./other-consoles";
 import { Alert, Button, Card, Cell, Label, Row, Table } from "./patternfly";
 import { actions, move } from "./requests";
 import { Resources } from "./resources";
@@ -35,14 +36,26 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
   }, [name, state, cluster.status!.config_version]);
   const listed = useListed(cluster, name);
   const tree = isTree(name);
-  if (!service) return <Alert tone="warning" title={`There is no ${tree ? "service" : "VM"} ${bare(name)} in this cluster`} />;
+  // The dialog stays open when its action has removed the VM.
+  const dialog = action && <ActionDialog key={action.title} cluster={cluster} action={action} onClose={() => act(undefined)} />;
+  if (!service) {
+    return (
+      <div class="stack">
+        <Alert tone="warning" title={`There is no ${tree ? "service" : "VM"} ${bare(name)} in this cluster`} />
+        {dialog}
+      </div>
+    );
+  }
 
   const refused = whyNot(cluster);
   const { migration, transition } = service;
   const word = wordOfService(service);
   const owner = cluster.host(service.owner);
+  const definedOn = owner ?? cluster.host(service.ran_on ?? service.last_owner);
+  const hasGuest = !tree && owner?.online && ["started", "migrating", "stopping"].includes(service.state);
   return (
     <div class="stack">
+      <AlarmList cluster={cluster} service={name} act={act} />
       <Card title={`${short(name)} is ${word}${owner ? ` ${word === "migrating" ? "from" : "on"} ${owner.name}` : ""}${service.partial ? ", without some resources" : ""}`}>
         {service.guarded && <Alert tone="danger" title={service.guarded} />}
         {migration && <MigrationProgress to={cluster.nameOf(migration.to)} transfer={migration.transfer} />}
@@ -52,9 +65,14 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
           {actions(service, [], why?.hosts).map((action) => (
             <ActionButton key={action.title} cluster={cluster} action={action} act={act} />
           ))}
-          {!tree && owner && <MachineLink local={owner.local} host={owner.name} vm={short(name)} />}
+          {!tree && definedOn && (
+            <MachinesLink host={definedOn} vm={short(name)}>
+              Hardware and graphical console
+            </MachinesLink>
+          )}
         </div>
       </Card>
+      {hasGuest && <GuestCards cluster={cluster} vm={name} host={owner.name} />}
       {tree && <Resources listed={listed} />}
       <SettingsCard cluster={cluster} listed={listed} />
       {problem && <Alert tone="warning" title={problem} />}
@@ -98,25 +116,7 @@ export function ServicePage({ cluster, name }: { cluster: Cluster; name: string 
           <Events events={why.chain} />
         </Card>
       )}
-      {action && <ActionDialog key={action.title} cluster={cluster} action={action} onClose={() => act(undefined)} />}
+      {dialog}
     </div>
-  );
-}
-
-/** The VM's page in cockpit-machines, with its screen. Cockpit shows only the machines of its own host. */
-function MachineLink({ local, host, vm }: { local: boolean; host: string; vm: string }) {
-  const path = `/machines#vm?name=${encodeURIComponent(vm)}&connection=system`;
-  if (!local) {
-    return (
-      <a class="pf-v6-c-button pf-m-link pf-m-small" href={consoleOf(host, path)} target="_blank" rel="noopener">
-        Console and hardware, on {host}
-      </a>
-    );
-  }
-  if (!cockpit.manifests?.["machines"]) return <p class="note">For the VM’s console and hardware, install cockpit-machines.</p>;
-  return (
-    <Button kind="link" onClick={() => cockpit.jump(path)}>
-      Console and hardware
-    </Button>
   );
 }

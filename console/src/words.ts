@@ -120,3 +120,6 @@ export function list(names: string[], most = 4): string {
 }
 
 export const count = (number: number, one: string, many = `${one}s`) => `${number} ${number === 1 ? one : many}`;
+
+/** A measured share, or nothing if it is not known. */
+export const percent = (share: number | null | undefined) => (share == null ? "" : `${share} %`);

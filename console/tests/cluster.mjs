@@ -4,41 +4,12 @@
  */
 
 import assert from "node:assert/strict";
-import { createInterface } from "node:readline";
 import { inspect, openBrowser, openPage, PATIENCE } from "./browser.mjs";
+import { address, go, heading, lab, press, putIntoForce, serve } from "./lab.mjs";
 
 const { BMC_ADDRESS, BMC_USER, BMC_PASSWORD, GUESTS } = process.env;
-const answers = createInterface({ input: process.stdin })[Symbol.asyncIterator]();
-
-/** Asks the lab: `run HOST COMMAND`, `cut HOST`, or `hang HOST`, which also silences its BMC. */
-async function lab(...words) {
-  console.log(`lab ${JSON.stringify(words)}`);
-  const { ok, text } = JSON.parse((await answers.next()).value);
-  assert.ok(ok, `${words.join(" ")}: ${text}`);
-  return text;
-}
-
-const address = (host) => `10.77.0.1${host}`;
-const heading = (page, name) => page.getByRole("heading", { name }).first().waitFor();
-/** Presses the button of this name; the one in the topmost dialog if there are several. */
-const press = (page, name) => page.getByRole("button", { name, exact: true }).last().click();
-const go = (page, name) => page.getByRole("link", { name, exact: true }).click();
-
-async function putIntoForce(page) {
-  await press(page, "Apply on all hosts");
-  await page.getByText("Done", { exact: true }).waitFor();
-  await press(page, "Close");
-}
 
 const configuration = () => lab("run", "node1", "belay config show --with-passwords");
-
-/** Starts a second server of Cockpit, for one user and without a login. Its session ends when no page is open. */
-async function serve(host, user = "root", port = 9190) {
-  const server = "/usr/lib/cockpit/cockpit-ws --local-session=/usr/bin/cockpit-bridge --no-tls --address=0.0.0.0";
-  await lab("run", `node${host}`, `systemd-run --quiet --uid=${user} --setenv=HOME=/tmp ${server} --port=${port}`);
-  await lab("run", `node${host}`, `until ss --listening --tcp --numeric | grep --quiet :${port}; do sleep 0.1; done`);
-  return `http://${address(host)}:${port}`;
-}
 
 async function fillBmc(page, host) {
   await page.getByLabel("Address of this host’s BMC").fill(`${BMC_ADDRESS}:${622 + host}`);
@@ -201,7 +172,7 @@ const events = second.getByRole("list", { name: "Events" });
 await events.getByText("migrating from node1 to node3").waitFor();
 assert.deepEqual([...new Set(await events.locator("b").allTextContents())], ["web1"]);
 await second.getByLabel("VM", { exact: true }).selectOption("all");
-await events.getByText("of cluster office is in force").first().waitFor();
+await events.getByText("of cluster office is active").first().waitFor();
 await lab("run", "node1", "belay freeze web1 && belay unfreeze web1");
 await events.getByText("root asked to unfreeze it").waitFor();
 await inspect(second, "events");

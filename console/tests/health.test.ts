@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import test from "node:test";
 import { healthOf, running } from "../src/health";
 import type { Member, Service, Status } from "../src/interface";
-import { NEVER_FENCED, untested } from "../src/protection";
+import { BMC_ALONE, NEVER_FENCED, gapsOf, untested } from "../src/protection";
 
 const NEVER = { unprotected: `${NEVER_FENCED} so far with these devices; to test them, run: belay fence test node1` };
 const NO_DEVICE = { unprotected: "it has no fence device and no watchdog, so Belay cannot fence it" };
@@ -65,6 +65,13 @@ test("the button leaves a host in maintenance alone", () => {
   assert.deepEqual(Object.keys(untested(hosts({}, resting))!), ["text"]);
 });
 
-test("the daemon still words its reason as the console expects", () => {
-  assert.ok(readFileSync("../engine/src/state/fencing/protection.rs", "utf8").includes(`"${NEVER_FENCED} `));
+test("a reason leaves the list of hosts if several share it, or if it has buttons", () => {
+  const gaps = (...changes: Partial<Member>[]) => gapsOf(hosts(...changes)).map(({ hosts, actions }) => `${hosts.join()}: ${actions.length}`);
+  assert.deepEqual(gaps(NO_DEVICE, NEVER, NEVER), []);
+  assert.deepEqual(gaps(NO_DEVICE, { unprotected: `${BMC_ALONE}; add a PDU` }, NO_DEVICE), ["node1,node3: 0", "node2: 2"]);
+});
+
+test("the daemon still words its reasons as the console expects", () => {
+  const source = readFileSync("../engine/src/state/fencing/protection.rs", "utf8");
+  assert.ok(source.includes(`"${NEVER_FENCED} `) && source.includes(`"${BMC_ALONE}"`));
 });

@@ -265,7 +265,7 @@ try {
   await page.getByRole("heading", { name: "service:guest0 is started on host1, without some resources" }).waitFor();
   await page.getByText("/dev/sdb1 on /srv/www").waitFor();
   await page.getByRole("button", { name: "Relocate it there" }).first().waitFor();
-  assert.equal(await page.getByText(/Migrate|[Cc]onsole and hardware/).count(), 0);
+  assert.equal(await page.getByText(/Migrate|Hardware and|Serial console/).count(), 0);
   await inspect(page, "service");
   const convalesce = { name: "Start the stopped resources of service:guest0" };
   await page.getByRole("button", convalesce).click();
@@ -311,7 +311,7 @@ try {
   await open("vm:guest50");
   await progress.waitFor();
   await page.getByText("its failover domain prefers this host").waitFor();
-  await page.getByText("For the VM’s console and hardware, install cockpit-machines.").or(page.getByRole("button", { name: "Console and hardware" })).waitFor();
+  await page.getByText("To create VMs and change their hardware, install cockpit-machines.").or(page.getByRole("button", { name: "Hardware and graphical console" })).waitFor();
   await inspect(page, "migration");
   await press("Cancel the migration of guest50");
   await confirm("Cancel the migration", "migrate vm:guest50 --cancel");

@@ -1,9 +1,11 @@
-//! The console in a real browser, with three real hosts. `console/tests/cluster.mjs` says what the administrator does.
+//! The console in a real browser, with three real hosts. The scripts in `console/tests` say what the administrator does.
 
+use crate::new_user::{Session, form_cluster, patch, without_mirrors};
 use anyhow::{Context, Result, bail, ensure};
 use belay_lab::cluster::{install, install_console};
 use belay_lab::suite::Suite;
 use belay_lab::{Guest, Lab, bmc, expect, guest, lab};
+use belay_proto::history::{HistoryEvent, Severity};
 use libtest_mimic::Trial;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
@@ -11,7 +13,16 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 pub(crate) fn tests() -> Vec<Trial> {
-    Suite::new("console", create).ready(boot).scene("a cluster is set up and understood in the browser", browse).tests()
+    let set_up =
+        Suite::new("console", create).ready(boot).scene("a cluster is set up and understood in the browser", |lab| {
+            expect::failovers();
+            browse(lab, "cluster.mjs")
+        });
+    let daily = Suite::new("daily_work", || Session::boot(create()?))
+        .ready(form_cluster)
+        .step("one page does the day's work", |user| browse(&user.lab, "daily-work.mjs"))
+        .scene("after a drain and a patch run too, the cluster is green and its history has no failure", stays_quiet);
+    set_up.tests().into_iter().chain(daily.tests()).collect()
 }
 
 fn create() -> Result<Lab> {
@@ -21,6 +32,7 @@ fn create() -> Result<Lab> {
     for host in lab.hosts() {
         lab.with_disk(&host.name, |root| install(root, "debug"))?;
         lab.with_disk(&host.name, install_console)?;
+        lab.with_disk(&host.name, without_mirrors)?;
     }
     Ok(lab)
 }
@@ -30,11 +42,24 @@ fn boot(lab: &Lab) -> Result<()> {
     lab.hosts()[0].must(&format!("virsh -q define {0}/web1.xml && virsh -q start web1", guest::SHARED)).map(drop)
 }
 
+/// The history already has the set-up, the fence tests, an edit in libvirt and the day's work.
+fn stays_quiet(user: &Session) -> Result<()> {
+    let first = user.lab.host("node1")?;
+    user.types(first, "belay vm add desk1 desk2 --yes", &[])?;
+    user.types(first, "(belay maintenance node2 && belay maintenance node2 --off)", &[])?;
+    patch(user)?;
+    user.types(first, "(belay wait && belay events --last 1000 && belay status && belay status --monitor)", &[])?;
+    for line in first.must("belay events --json --last 1000")?.lines() {
+        let event: HistoryEvent = serde_json::from_str(line)?;
+        ensure!(matches!(event.severity, Severity::Info | Severity::Notice), "this reads like a failure: {line}");
+    }
+    Ok(())
+}
+
 /// Runs the script in the lab's network, and carries out what it asks for.
-fn browse(lab: &Lab) -> Result<()> {
-    expect::failovers();
+fn browse(lab: &Lab, script: &str) -> Result<()> {
     let mut command = Command::new("node");
-    command.arg("tests/cluster.mjs").current_dir(lab::repository().join("console"));
+    command.arg(format!("tests/{script}")).current_dir(lab::repository().join("console"));
     command.env("SHOTS", lab::target().join("console")).env("GUESTS", guest::SHARED);
     command.env("BMC_ADDRESS", lab::BMC_ADDRESS).env("BMC_USER", bmc::USER).env("BMC_PASSWORD", bmc::PASSWORD);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());

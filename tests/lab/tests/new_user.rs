@@ -13,6 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(240);
+const WHOLE_PATCH_RUN: Duration = Duration::from_secs(1200);
 
 const RESTART_LIBVIRT: &str = "for d in libvirtd virtqemud; do systemctl try-restart $d 2>/dev/null || true; done";
 
@@ -90,6 +91,29 @@ impl Session {
         anyhow::ensure!(output.ok(), "{command} ended with {:?} on {}", output.code, host.name);
         Ok(output.stdout)
     }
+}
+
+/// The hosts reach no mirror. Without one in its sources, `belay patch` just finds no updates.
+pub(crate) fn without_mirrors(root: &Path) -> Result<()> {
+    std::fs::remove_dir_all(root.join("etc/apt/sources.list.d"))?;
+    put(root, "etc/apt/sources.list", "")
+}
+
+/// Runs `belay patch` to its end, which reboots each host.
+pub(crate) fn patch(user: &Session) -> Result<()> {
+    let [first, ..] = user.hosts()?;
+    let boot_ids = || {
+        user.lab.hosts().iter().map(|host| host.must("cat /proc/sys/kernel/random/boot_id")).collect::<Result<Vec<_>>>()
+    };
+    let before = boot_ids()?;
+    user.types(first, "belay patch --watch 1s --no-wait", &["y"])?;
+    until("the run ends", WHOLE_PATCH_RUN, || {
+        let status = user.lab.status_between_reboots(first)?;
+        (status.get("patch")?["state"] != "running").then_some(())
+    })?;
+    anyhow::ensure!(user.types(first, "belay patch --follow", &[])?.contains("Patched: "));
+    anyhow::ensure!(boot_ids()?.iter().all(|id| !before.contains(id)), "a host has not rebooted");
+    Ok(())
 }
 
 /// The command of the README that begins like this, with the address that the first host has here.

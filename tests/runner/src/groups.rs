@@ -127,6 +127,7 @@ const ROTATING: &[Group] = &[
                 "lab/ansible/",
                 "lab/manual/",
                 "lab/console/",
+                "lab/daily_work/",
                 "console/",
             ],
         )

@@ -49,6 +49,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("lab/calls", &[RELEASE]),
     ("lab/interfaces/", &[RELEASE]),
     ("lab/console/", &[PLAIN_DEBIAN, CONSOLE_PACKAGE]),
+    ("lab/daily_work/", &[PLAIN_DEBIAN, CONSOLE_PACKAGE]),
     ("lab/from_git/", &[FROM_GIT]),
     ("lab/new_user/", &[PLAIN_DEBIAN]),
     ("lab/broken_join/", &[PLAIN_DEBIAN]),

@@ -3,17 +3,15 @@
 use super::{LIBVIRT, OTHER_PORT, host_reaches, only_members_are_admitted, ports_follow_their_use, stranger_reaches};
 use crate::migrations::says;
 use crate::mixed_hardware::CPU_OF_HOST;
-use crate::new_user::{PATIENCE, Session, code, from_readme, unconfigured};
+use crate::new_user::{self, PATIENCE, Session, code, from_readme, unconfigured, without_mirrors};
 use anyhow::{Context, Result, ensure};
 use belay_lab::disk::{self, enable, put};
 use belay_lab::{Host, bmc, expect, guest, lab, until};
-use std::time::Duration;
 
 /// The zone of the hosts' network card. It is not the default zone, in which a rule would have no effect.
 const ZONE: &str = "work";
 /// A port that another program has opened only in the runtime configuration, so that a reload would close it.
 const RUNTIME_PORT: u16 = 9100;
-const WHOLE_PATCH_RUN: Duration = Duration::from_secs(1200);
 
 pub(super) struct Site {
     pub(super) user: Session,
@@ -29,9 +27,7 @@ pub(super) fn boot() -> Result<Site> {
             let zone = format!("<zone><interface name='host0'/><port protocol='tcp' port='{OTHER_PORT}'/></zone>");
             put(root, &format!("etc/firewalld/zones/{ZONE}.xml"), &zone)?;
             enable(root, "firewalld.service", "multi-user.target")?;
-            // The hosts reach no mirror, so `belay patch` finds no updates.
-            std::fs::remove_dir_all(root.join("etc/apt/sources.list.d"))?;
-            put(root, "etc/apt/sources.list", "")
+            without_mirrors(root)
         })?;
     }
     lab.age_cpu("node3")?;
@@ -118,19 +114,9 @@ pub(super) fn ports(site: &Site) -> Result<()> {
 
 pub(super) fn patch(site: &Site) -> Result<()> {
     let (user, [first, ..]) = (&site.user, site.user.hosts()?);
-    let boot_ids = || {
-        user.lab.hosts().iter().map(|host| host.must("cat /proc/sys/kernel/random/boot_id")).collect::<Result<Vec<_>>>()
-    };
-    let before = boot_ids()?;
     user.watch.migrating("web1");
-    user.types(first, "belay patch --watch 1s --no-wait", &["y"])?;
-    until("the run ends", WHOLE_PATCH_RUN, || {
-        let status = user.lab.status_between_reboots(first)?;
-        (status.get("patch")?["state"] != "running").then_some(())
-    })?;
+    new_user::patch(user)?;
     user.watch.migrated("web1");
-    ensure!(user.types(first, "belay patch --follow", &[])?.contains("Patched: "));
-    ensure!(boot_ids()?.iter().all(|id| !before.contains(id)), "a host has not rebooted");
     assert_eq!((user.lab.boots("web1")?, user.lab.fenced()), (1, 0));
     let events = first.must("belay events --service vm:web1 --last 100")?;
     ensure!(events.contains("node2") && !events.contains("node3"), "the guest was on the older CPU: {events}");
