@@ -118,4 +118,9 @@ fn a_new_password_is_tried_once_if_a_script_asks_for_that() {
     run(&hosts, "belay fence-device set b1 passwd=s3c-new --test --yes", 0);
     run(&hosts, "belay fence-device set b1 passwd=s3c-next --yes", 0);
     assert!(logins() == 3 && active(&hosts).contains("s3c-next"));
+    // A setting replaces its old value under either of its names.
+    for (setting, old) in [("password=s3c-third", "s3c-next"), ("passwd=s3c-fourth", "s3c-third")] {
+        run(&hosts, &format!("belay fence-device set b1 {setting} --yes"), 0);
+        assert!(!active(&hosts).contains(old), "{}", active(&hosts));
+    }
 }

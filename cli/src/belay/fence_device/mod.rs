@@ -124,7 +124,7 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
         }
         FenceDeviceCommand::Set { name, settings, test, approval } => {
             let settings = secret_files::in_settings(socket, &name, None, ask_for_missing(settings)?)?;
-            let edits = set(&Subject::FenceDevice(name.clone()), settings);
+            let edits = set(&Subject::FenceDevice(name.clone()), without_other_spellings(settings));
             test.run(socket, &name, &edits, approval, console)?;
             make(socket, &edits, approval, console)
         }
@@ -132,6 +132,27 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
             how.make(socket, &format!("fence device {name}"), &[Edit::RemoveFenceDevice(name)], console)
         }
     }
+}
+
+/// Agents know these settings under an old and a new name, and use whichever comes last.
+const SPELLINGS: [[&str; 2]; 5] = [
+    ["ipaddr", "ip"],
+    ["login", "username"],
+    ["passwd", "password"],
+    ["passwd_script", "password_script"],
+    ["port", "plug"],
+];
+
+/// Adds the removal of each setting's other name, whose old value could otherwise override the new one.
+fn without_other_spellings(mut settings: Attributes) -> Attributes {
+    for pair in SPELLINGS {
+        match pair.map(|name| settings.iter().any(|(given, _)| given == name)) {
+            [true, false] => settings.push((pair[1].to_owned(), String::new())),
+            [false, true] => settings.push((pair[0].to_owned(), String::new())),
+            _ => {}
+        }
+    }
+    settings
 }
 
 /// A fence device. Its settings may contain passwords, so they are left out.
