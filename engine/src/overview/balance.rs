@@ -23,11 +23,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+/// A load, in thousandths.
+const HALF_FULL: u64 = 500;
+
 /// The search is abandoned after this many candidates were rejected for reducing failover capacity. It runs in the
 /// daemon's main loop, so its cost must be bounded.
 const REFUSALS_MAX: usize = 32;
 
 impl State {
+    /// The migration that the status suggests. There is none while its host is half empty, because an uneven load then
+    /// harms no guest.
+    #[must_use]
+    pub fn balance_hint(&self) -> Option<BalanceMove> {
+        self.next_balance_move(Threshold::UNASKED, &|_| false).filter(|next| next.from_load > HALF_FULL)
+    }
+
     /// Why load balancing is suspended at the moment. It has the lowest priority, and waits until the cluster is
     /// otherwise idle.
     #[must_use]

@@ -1,4 +1,4 @@
-//! The facts of the events of a failover, a migration and a change of the configuration.
+//! The facts of the events of a failover, a migration, a reboot and a change of the configuration.
 //!
 //! Releases before 0.5 know these events too, but as sentences. While such a release is a member, the journal stores the
 //! sentence from `state/legacy_text.rs` in the replicated state, and only the host's own history gets today's wording.
@@ -21,6 +21,16 @@ pub enum RoutineEvent {
         ring: RingId,
         /// The term.
         term: Term,
+    },
+    /// A host has announced that it is shutting down.
+    HostShutsDown {
+        /// The host.
+        host: String,
+    },
+    /// A host without services has left after announcing that.
+    HostLeft {
+        /// The host.
+        host: String,
     },
     /// A host has left the ring without notice.
     HostLost {
@@ -139,6 +149,7 @@ impl From<RoutineEvent> for EventText {
 belay_proto::since! {
     enum RoutineEvent {
         V0_5: Quorate { members, by_witness, ring, term }, HostLost { host, is_expected }, HostExcluded { host },
+            HostShutsDown { host }, HostLeft { host },
             FencingDecided { host, absence, wait }, HostFenced { host, by, means, took },
             MigrationSwitched { to, throttle_percent, pause }, RunsUnprotected { host },
             ConfigActive { cluster, version },

@@ -104,6 +104,10 @@ fn routine(event: &RoutineEvent) -> String {
             let vote = if *by_witness { " and the witness's vote" } else { "" };
             format!("the cluster is quorate with {}{vote}", members.join(", "))
         }
+        RoutineEvent::HostShutsDown { host } => {
+            format!("{host} is shutting down; any VMs on it are moved or stopped first")
+        }
+        RoutineEvent::HostLeft { host } => format!("{host} left the cluster cleanly, and is running no VMs"),
         RoutineEvent::HostLost { host, is_expected: true } => {
             format!("{host} has stopped responding, as expected while it is being fenced")
         }

@@ -20,6 +20,8 @@ pub(super) fn of_event(event: &RoutineEvent) -> String {
             let vote = if *by_witness { " and the witness's vote" } else { "" };
             format!("quorate with {}{vote} (ring {ring}, term {term})", members.join(", "))
         }
+        RoutineEvent::HostShutsDown { host } => format!("{host} is shutting down; its VMs leave it first"),
+        RoutineEvent::HostLeft { host } => format!("{host} left; no VM runs there"),
         RoutineEvent::HostLost { host, .. } => format!("{host} is lost; its VMs may still run"),
         RoutineEvent::HostExcluded { host } => {
             format!("{host} does not count as a member any more, because it is to be fenced")

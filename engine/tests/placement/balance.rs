@@ -42,6 +42,15 @@ fn one_run_brings_the_hosts_within_ten_points_and_a_second_one_finds_nothing() {
 }
 
 #[test]
+fn the_status_does_not_advise_balancing_hosts_that_are_half_empty() {
+    for (size, is_advised) in [(120, false), (200, true)] {
+        let mut cluster = returned(3, &[size; 6], "", "");
+        assert_eq!(cluster.what_if.state().balance_hint().is_some(), is_advised, "{size}");
+        assert!(!cluster.what_if.balance().is_empty());
+    }
+}
+
+#[test]
 fn a_vm_stays_for_its_setting_its_domain_or_a_migration_that_only_swaps_the_loads() {
     let domain = "<failoverdomains><failoverdomain name='d'><failoverdomainnode name='node1'/>\
                   <failoverdomainnode name='node2'/></failoverdomain></failoverdomains>";

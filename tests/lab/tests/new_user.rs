@@ -145,7 +145,8 @@ fn joins(host: &Host, first: &Host, user: &Session) -> Result<()> {
     let (code, _) = shown.with_context(|| first.must("cat /root/screen").unwrap_or_default())?;
     codes.push(code);
     let typed = [&answers(host)[..], &codes[codes.len() - 1..]].concat();
-    user.types(host, &from_readme("belay join ")?, &typed.iter().map(String::as_str).collect::<Vec<_>>())?;
+    let said = user.types(host, &from_readme("belay join ")?, &typed.iter().map(String::as_str).collect::<Vec<_>>())?;
+    anyhow::ensure!(said.matches("its BMC alone").count() <= 1, "the warning about the BMC is repeated");
     Ok(())
 }
 

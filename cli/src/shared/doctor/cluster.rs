@@ -157,11 +157,11 @@ fn of_members(status: &Status, state: &State) -> Vec<Problem> {
     // name is stripped first.
     let mut unprotected: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (member, reason) in status.members.iter().filter_map(|member| Some((member, member.unprotected.as_ref()?))) {
-        // The status has only one reason per host, and prefers the one about testing the fence devices. So get the risk
-        // of a power loss separately.
-        let power_loss = state.power_loss_risk(member.id).filter(|risk| risk != reason);
-        let reason = reason.strip_suffix(&format!(" {}", member.name)).unwrap_or(reason);
-        for reason in power_loss.into_iter().chain([reason.to_owned()]) {
+        // The status has only one reason per host, and so no remedy for a power loss beside another gap.
+        let power_loss = state.power_loss_risk(member.id);
+        let other = if power_loss.is_some() { state.other_fencing_gap(member.id) } else { Some(reason.clone()) };
+        for reason in power_loss.into_iter().chain(other) {
+            let reason = reason.strip_suffix(&format!(" {}", member.name)).unwrap_or(&reason).to_owned();
             unprotected.entry(reason).or_default().push(member.name.clone());
         }
     }

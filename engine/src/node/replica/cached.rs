@@ -1,6 +1,5 @@
 //! The state, together with a cache of values that are expensive to derive from it.
 
-use crate::placement::Threshold;
 use crate::state::State;
 use belay_proto::entry::Entry;
 use belay_proto::history::HistoryEvent;
@@ -74,9 +73,7 @@ impl CachedState {
     }
 
     pub(super) fn balance_hint(&self) -> Option<BalanceMove> {
-        // An uneven load harms no guest on a host that is half empty.
-        let next = || self.state.next_balance_move(Threshold::UNASKED, &|_| false).filter(|next| next.from_load > 500);
-        self.cache.balance.get_or_init(next).clone()
+        self.cache.balance.get_or_init(|| self.state.balance_hint()).clone()
     }
 
     pub(super) fn next_tick(&self) -> Option<Timestamp> {

@@ -32,6 +32,16 @@ impl DeviceReport {
 impl State {
     /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
     pub(crate) fn fencing_gap(&self, node: NodeId, record: &NodeRecord) -> Option<String> {
+        self.gap_including(self.power_loss_risk(node), node, record)
+    }
+
+    /// The same without [`Self::power_loss_risk`], for a report that lists that separately.
+    #[must_use]
+    pub fn other_fencing_gap(&self, node: NodeId) -> Option<String> {
+        self.gap_including(None, node, self.node(node)?)
+    }
+
+    fn gap_including(&self, power_loss_risk: Option<String>, node: NodeId, record: &NodeRecord) -> Option<String> {
         let overview = self.overview();
         let config = overview.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
         let methods = &config.nodes.get(&node)?.methods;
@@ -77,7 +87,7 @@ impl State {
             let (device, reason) = (&problem.device, super::faults::describe_problem(overview.context, problem));
             return Some(format!("no other host can fence it: device {device}: {reason}"));
         }
-        match self.power_loss_risk(node) {
+        match power_loss_risk {
             Some(risk) => untested(&format!(", and {BMC_ALONE}; first run on another host")).or(Some(risk)),
             None => untested("; to test them, run on another host"),
         }

@@ -87,11 +87,9 @@ impl Membership {
         // cannot count as stopped even if it is empty.
         let returns = context.two_node() && record.node_state == NodeState::Leaving { how: Departure::RingStops };
         let (node_state, happened, text): (_, _, EventText) = match record.node_state {
-            NodeState::Leaving { .. } if empty && !returns => (
-                NodeState::Left { stopped: true },
-                EventName::HostLeft,
-                format!("{name} left; no VM runs there").into(),
-            ),
+            NodeState::Leaving { .. } if empty && !returns => {
+                (NodeState::Left { stopped: true }, EventName::HostLeft, RoutineEvent::HostLeft { host: name }.into())
+            }
             NodeState::Leaving { .. } if host_alive => (
                 NodeState::Left { stopped: false },
                 EventName::DaemonLeft,

@@ -25,7 +25,7 @@ use super::guard::InvariantViolation;
 use super::hanging_storage::HangingStorage;
 use super::journal::node_event;
 use crate::mutant::{self, Mutant};
-use crate::reason::EventText;
+use crate::reason::{EventText, RoutineEvent};
 
 use belay_proto::entry::{Departure, FenceOutcome, Member, View};
 use belay_proto::history::{EventId, EventName};
@@ -297,11 +297,11 @@ impl Membership {
             return;
         }
         let name = context.node_name(from);
-        let text = match how {
-            Departure::Keep => format!("{name} is leaving; its VMs keep running there"),
-            Departure::Stop => format!("{name} is leaving; its VMs are stopped and started elsewhere first"),
-            Departure::ShutDown => format!("{name} is shutting down; its VMs leave it first"),
-            Departure::RingStops => format!("corosync stops on {name}; its VMs keep running there"),
+        let text: EventText = match how {
+            Departure::Keep => format!("{name} is leaving; its VMs keep running there").into(),
+            Departure::Stop => format!("{name} is leaving; its VMs are stopped and started elsewhere first").into(),
+            Departure::ShutDown => RoutineEvent::HostShutsDown { host: name }.into(),
+            Departure::RingStops => format!("corosync stops on {name}; its VMs keep running there").into(),
         };
 
         // The daemon is still in the view, so its inventories remain valid.
