@@ -17,7 +17,7 @@ use std::time::Instant;
 The command asks libvirt on each online host, through the address that
 migrations use. Only root can measure other hosts. The CPU use of a host is a
 share of all its CPUs. That of a VM is a share of one CPU, as in top(1), and its
-memory is what its QEMU process occupies on the host.
+memory is what its QEMU process occupies on the host, without huge pages.
 
 Each host is printed as soon as it has answered, with --json as one line.
 

@@ -26,7 +26,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(10);
 /// hung QEMU keeps one of libvirt's 20 worker threads, even after `virsh` has been killed.
 const BACKOFF: Duration = Duration::from_secs(30);
 /// `--nowait` leaves out what libvirt could tell only after another job of that domain has finished.
-const COMMANDS: &str = "nodememstats; nodecpustats; domstats --list-active --cpu-total --balloon --nowait";
+const COMMANDS: &str = "nodememstats; nodecpustats; domstats --list-active --cpu-total --vcpu --balloon --nowait";
 
 /// What one host has used during the last interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -171,25 +171,43 @@ impl Reading {
 
     fn since(&self, before: &Self, elapsed: Duration, host: &str) -> HostLoad {
         // A counter that has gone backwards belongs to a process or a host that has restarted.
-        let gain = |now: &Counters, before: &Counters, name: &str| now.get(name)?.checked_sub(*before.get(name)?);
-        let time = |names: [&str; 2]| -> Option<u128> {
-            names.iter().map(|name| gain(&self.host, &before.host, name).map(u128::from)).sum()
+        let gain = |now: &Counters, before: &Counters, names: &[&str]| {
+            let sum =
+                |of: &Counters| names.iter().map(|name| of.get(*name).copied().map(u128::from)).sum::<Option<u128>>();
+            sum(now)?.checked_sub(sum(before)?)
         };
         let vm = |(name, now): (&String, &Counters)| {
-            let time = before.domains.get(name).and_then(|before| gain(now, before, "cpu.time"));
-            let cpu_percent = time.and_then(|time| percent(time.into(), elapsed.as_nanos()));
-            (name.clone(), VmLoad { cpu_percent, used_mib: now.get("balloon.rss").map(|kib| kib / 1024) })
+            let before = before.domains.get(name);
+            // libvirt knows the time of the whole process only from a control group, which a host may be without.
+            let vcpus = now
+                .keys()
+                .map(String::as_str)
+                .filter(|key| key.starts_with("vcpu.") && key.matches('.').count() == 2 && key.ends_with(".time"));
+            let names = if now.contains_key("cpu.time") { vec!["cpu.time"] } else { vcpus.collect() };
+            let time = if names.is_empty() { None } else { before.and_then(|before| gain(now, before, &names)) };
+            // libvirt leaves this out while any other call is using the domain.
+            let rss = now.get("balloon.rss").or_else(|| before?.get("balloon.rss"));
+            let cpu_percent = time.and_then(|time| percent(time, elapsed.as_nanos()));
+            (name.clone(), VmLoad { cpu_percent, used_mib: rss.map(|kib| kib / 1024) })
         };
+        let vms: BTreeMap<String, VmLoad> = self.domains.iter().map(vm).collect();
         let total = self.host.get("total").copied();
         let unused = ["free", "buffers", "cached"].iter().filter_map(|name| self.host.get(*name));
-        let times = time(["user", "system"]).zip(time(["idle", "iowait"]));
+        // Linux counts shared memory as cache, and with it all the memory of a VM that uses virtiofs.
+        let of_vms = vms.values().filter_map(|vm| vm.used_mib).fold(0, u64::saturating_add);
+        let used = |total: u64| {
+            let without_cache = unused.fold(total, |used, unused| used.saturating_sub(*unused)) / 1024;
+            without_cache.max(of_vms).min(total / 1024)
+        };
+        // `iowait` alone can decrease, when Linux moves its time to `idle`.
+        let [busy, idle] = [["user", "system"], ["idle", "iowait"]].map(|names| gain(&self.host, &before.host, &names));
         HostLoad {
             host: host.to_owned(),
             error: None,
-            cpu_percent: times.and_then(|(busy, idle)| percent(busy, busy + idle)),
-            used_mib: total.map(|total| unused.fold(total, |used, unused| used.saturating_sub(*unused)) / 1024),
+            cpu_percent: busy.zip(idle).and_then(|(busy, idle)| percent(busy, busy + idle)),
+            used_mib: total.map(used),
             memory_mib: total.map(|kib| kib / 1024),
-            vms: self.domains.iter().map(vm).collect(),
+            vms,
         }
     }
 }
@@ -225,6 +243,23 @@ mod tests {
             vms,
             [("it's: a=1", Some(200), Some(512)), ("new", None, Some(512)), ("restarted", None, Some(512))]
         );
+    }
+
+    #[test]
+    fn a_busy_domain_shared_memory_and_a_shrinking_iowait_do_not_distort_it() {
+        let memory = "total: 4194304 KiB\ncached: 4000000 KiB\nsystem: 0\n";
+        let before = Reading::parse(&format!("{memory}user: 0\nidle: 0\niowait: 9\nDomain: 'a'\n balloon.rss=2097152"));
+        let now = Reading::parse(&format!("{memory}user: 1\nidle: 10\niowait: 2\nDomain: 'a'\n"));
+        let load = now.since(&before, Duration::from_secs(1), "node1");
+        assert_eq!((load.cpu_percent, load.used_mib, load.vms["a"].used_mib), (Some(25), Some(2048), Some(2048)));
+    }
+
+    #[test]
+    fn without_a_control_group_the_times_of_the_vcpus_count() {
+        let [before, now] = [1, 3].map(|time| {
+            Reading::parse(&format!("Domain: 'a'\n vcpu.0.time={time}\n vcpu.1.time={time}\n vcpu.1.wait={time}\n"))
+        });
+        assert_eq!(now.since(&before, Duration::from_nanos(8), "node1").vms["a"].cpu_percent, Some(50));
     }
 
     #[test]

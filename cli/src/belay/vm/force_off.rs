@@ -34,9 +34,7 @@ fn force_off(socket: &Path, vm: &ServiceName, console: &mut Console) -> Result<u
     let (client, status) = connect(socket)?;
     let mut last_error = String::new();
     let mut kill = |console: &mut Console| {
-        if let Ok(now) = status_at(socket)
-            && let Some(host) = stopping_on(&now, vm)
-            && let Err(failure) = Domain::on(host, vm, socket, &now).and_then(|domain| domain.destroy())
+        if let Err(failure) = kill_if_stopping(socket, vm)
             && last_error != failure.to_string()
         {
             last_error = failure.to_string();
@@ -50,6 +48,14 @@ fn force_off(socket: &Path, vm: &ServiceName, console: &mut Console) -> Result<u
         Submitted::Verdict(verdict) => report(&format!("force {vm} off"), &verdict, Some(vm), &status, console),
         Submitted::TimedOut(_) => Err(Failure::of("the cluster does not answer; see: belay status")),
     }
+}
+
+fn kill_if_stopping(socket: &Path, vm: &ServiceName) -> Result<(), Failure> {
+    // The request's own connection reports a daemon that has gone.
+    let Ok(status) = status_at(socket) else { return Ok(()) };
+    let Some(host) = stopping_on(&status, vm) else { return Ok(()) };
+    let is_still_stopping = || status_at(socket).is_ok_and(|now| stopping_on(&now, vm) == Some(host));
+    Domain::on(host, vm, socket, &status)?.destroy(is_still_stopping)
 }
 
 fn stopping_on(status: &Status, vm: &ServiceName) -> Option<NodeId> {

@@ -36,7 +36,8 @@ Examples:
     /// Save a picture of a VM's screen, from any host
     #[command(after_help = "\
 The picture is a PNG file, or a PPM file with an old version of QEMU. Only its
-owner may read the file, because a screen can show secrets.
+owner may read the file, because a screen can show secrets. There is no picture
+while the VM is being backed up, copied or migrated.
 
 Examples:
   belay vm screenshot web1 web1.png

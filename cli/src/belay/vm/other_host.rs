@@ -24,6 +24,9 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
+/// The guest chooses the size of its screen. A 4K screen has 24 MiB even without compression.
+const PICTURE_MAX_MIB: u64 = 32;
+
 /// Runs `virsh` for this host's libvirt, with this text on its standard input.
 pub(super) fn virsh_here(words: &[&str], input: String) -> Result<String, Failure> {
     virsh("this host", LOCAL_URI, words, |program| program.input(input))
@@ -87,9 +90,13 @@ impl Domain {
     /// id of another domain.
     fn find(&self) -> Result<Option<String>, Failure> {
         let list = self.virsh(&["list", "--uuid", "--name"])?;
-        let found =
-            list.lines().filter_map(|line| line.split_once(' ')).find(|(_, name)| name.trim() == self.name.trim());
-        Ok(found.map(|(uuid, _)| uuid.to_owned()))
+        // A name may end with blanks, and virsh may pad it with more, so the list only shows the candidates.
+        for (uuid, name) in list.lines().filter_map(|line| line.split_once(' ')) {
+            if name.trim() == self.name.trim() && self.virsh(&["domname", uuid])?.trim_end_matches('\n') == self.name {
+                return Ok(Some(uuid.to_owned()));
+            }
+        }
+        Ok(None)
     }
 
     fn uuid(&self) -> Result<String, Failure> {
@@ -100,9 +107,13 @@ impl Domain {
         self.find().map(drop)
     }
 
-    /// Kills the domain, unless it has exited by itself.
-    pub(super) fn destroy(&self) -> Result<(), Failure> {
+    /// Kills the domain, unless it has exited by itself. Finding it can take seconds, in which it may be started
+    /// again, so `is_still_wanted` is asked at the last moment.
+    pub(super) fn destroy(&self, is_still_wanted: impl FnOnce() -> bool) -> Result<(), Failure> {
         let Some(uuid) = self.find()? else { return Ok(()) };
+        if !is_still_wanted() {
+            return Ok(());
+        }
         match self.virsh(&["destroy", &uuid]) {
             Err(failure) if self.find()?.is_some() => Err(failure),
             _ => Ok(()),
@@ -111,14 +122,32 @@ impl Domain {
 
     /// The bytes of a picture of its first screen.
     fn screenshot(&self) -> Result<Vec<u8>, Failure> {
+        let uuid = self.uuid()?;
+        // For each picture, libvirt writes the domain's AppArmor profile anew, without the files of a running job.
+        if self.has_job(&uuid)? {
+            return Err(Failure::of(format!(
+                "{} is being backed up, copied or migrated, which a screenshot could disturb; try again afterwards",
+                self.name
+            )));
+        }
         let cannot = |error| Failure::cannot("hold the picture in memory", &error);
         // virsh writes only to a file. A memfd needs no cleanup, and no other user can open it.
         let mut file = File::from(memfd_create("screen", MFdFlags::MFD_CLOEXEC).map_err(|it| cannot(it.into()))?);
         let path = format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd());
-        self.virsh(&["screenshot", &self.uuid()?, "--file", &path])?;
+        self.virsh(&["screenshot", &uuid, "--file", &path])?;
+        if file.metadata().map_err(cannot)?.len() > PICTURE_MAX_MIB << 20 {
+            return Err(Failure::of(format!("the picture of {} has more than {PICTURE_MAX_MIB} MiB", self.name)));
+        }
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes).map_err(cannot)?;
         Ok(bytes)
+    }
+
+    /// Whether libvirt is running a long job for the domain, or mirroring one of its disks.
+    fn has_job(&self, uuid: &str) -> Result<bool, Failure> {
+        let job = self.virsh(&["domjobinfo", uuid])?;
+        let is_idle = job.lines().any(|line| line.split_whitespace().eq(["Job", "type:", "None"]));
+        Ok(!is_idle || self.virsh(&["dumpxml", uuid])?.contains("<mirror "))
     }
 
     pub(super) fn definition(&self) -> Result<DomainDefinition, Failure> {
