@@ -22,6 +22,9 @@ const COMMON = ["ip", "ipaddr", "username", "login", "password", "passwd", "lanp
 /** Old names of the same settings. */
 const OLD: Record<string, string> = { ipaddr: "ip", login: "username", passwd: "password" };
 
+/** Any other program may switch a host off whatever it is asked. */
+const isAgent = (program: string) => /^fence_\w+$/.test(program);
+
 const SWITCH = [
   { value: "", text: "unchanged" },
   { value: "1", text: "yes" },
@@ -73,16 +76,19 @@ export function FenceDeviceForm({ hosts, device, change, onClose }: Props) {
   useEffect(() => {
     run(["find", "/usr/sbin/", "-name", "fence_*", "-printf", "%f\n"]).ended.then(({ output }) => {
       const others = /^fence_(ack_manual|node|tool|na|virtd|scsi_check|mpath_check|sanlockd)$/;
-      setAgents(output.split("\n").filter((name) => /^fence_\w+$/.test(name) && !others.test(name)).sort());
+      setAgents(output.split("\n").filter((name) => isAgent(name) && !others.test(name)).sort());
     });
   }, []);
   useEffect(() => {
     setSettings([]);
     setTest(undefined);
+    if (!isAgent(agent)) return;
     let isCurrent = true;
-    run([agent, "-o", "metadata"]).ended.then(({ output }) => isCurrent && setSettings(parameters(output)));
+    const asking = run([agent], { input: "action=metadata\n" });
+    asking.ended.then(({ output }) => isCurrent && setSettings(parameters(output)));
     return () => {
       isCurrent = false;
+      asking.stop();
     };
   }, [agent]);
 
@@ -101,7 +107,7 @@ export function FenceDeviceForm({ hosts, device, change, onClose }: Props) {
     const secrets = set.filter(({ secret }) => secret).map(({ value }) => `${value}\n`);
     const method = port ? `${host},port=${port}` : host;
     const input = secrets.join("");
-    if (device) change({ title: `Change ${device.name}`, words: ["fence-device", "set", device.name, ...words], input });
+    if (device) change({ title: `Change ${device.name}`, words: ["fence-device", "set", device.name, ...words, "--test"], input });
     else change({ title: `Add ${name}`, words: ["fence-device", "add", name, agent, ...words, "--host", method], input });
   };
   const missing = settings.find((setting) => setting.required && !setting.initial && !values[setting.name]);
@@ -112,7 +118,11 @@ export function FenceDeviceForm({ hosts, device, change, onClose }: Props) {
       <DialogBody>
         <div class="pf-v6-c-form">
           {device ? (
-            <p>Enter only the settings that change. The others keep their values.</p>
+            <p>
+              {isAgent(agent)
+                ? "Enter only the settings that change. Change a password on the device first, because the new settings are tested."
+                : `${agent} is not a standard fence agent, so change its settings in the text of the configuration.`}
+            </p>
           ) : (
             <>
               <Select label="Host that this device fences" value={host} options={hosts} onInput={setHost} />

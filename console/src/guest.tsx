@@ -7,10 +7,7 @@ import { whyNot } from "./action";
 import type { Cluster } from "./cluster";
 import { cockpit } from "./cockpit";
 import { ask } from "./commands";
-import { useVisible } from "./load";
 import { Button, Card } from "./patternfly";
-
-const REFRESH_MS = 5000;
 
 interface Props {
   cluster: Cluster;
@@ -41,35 +38,38 @@ interface Picture {
   base64: string;
 }
 
+/** A picture is taken only on request, because under AppArmor each one makes libvirt reload the VM's profile twice. */
 function Screen({ vm }: { vm: string }) {
   const [picture, setPicture] = useState<Picture | Error>();
   const [attempt, setAttempt] = useState(0);
-  // After a failure only the user asks again, because each call that waits for a hung QEMU keeps a thread of libvirt.
-  const refreshes = useVisible() && !(picture instanceof Error);
+  const [isBusy, setBusy] = useState(true);
   useEffect(() => {
-    if (!refreshes) return;
-    let timer: ReturnType<typeof setTimeout> | undefined;
     let isCurrent = true;
+    setBusy(true);
     ask<Picture>(["vm", "screenshot", vm], { asRoot: true })
       .then((picture) => (picture.format === "PNG" ? picture : new Error("QEMU on its host is too old to make a picture that browsers can show.")))
       .catch((error: Error) => error)
       .then((picture) => {
         if (!isCurrent) return;
         setPicture(picture);
-        timer = setTimeout(() => setAttempt(attempt + 1), REFRESH_MS);
+        setBusy(false);
       });
     return () => {
       isCurrent = false;
-      clearTimeout(timer);
     };
-  }, [vm, refreshes, attempt]);
+  }, [vm, attempt]);
+  const refresh = (
+    <Button disabledBecause={isBusy && "A picture is being taken"} onClick={() => setAttempt(attempt + 1)}>
+      Refresh
+    </Button>
+  );
   return (
-    <Card title="Screen" actions={picture instanceof Error && <Button onClick={() => setPicture(undefined)}>Try again</Button>}>
+    <Card title="Screen" actions={refresh}>
       {!picture && <p>Taking a picture …</p>}
       {picture instanceof Error ? (
         <p class="note">{picture.message.replace(/^belay: /, "")}</p>
       ) : (
-        picture && <img class="screen" alt="The current screen of the guest" src={`data:image/png;base64,${picture.base64}`} />
+        picture && <img class="screen" alt="The screen of the guest" src={`data:image/png;base64,${picture.base64}`} />
       )}
     </Card>
   );

@@ -28,7 +28,7 @@ const GROUP_MS = 500;
 const RESTART_MS = 5000;
 
 /** Whether the user can see the page. Cockpit keeps it loaded while it shows another one. */
-export function useVisible(): boolean {
+function useVisible(): boolean {
   const [visible, setVisible] = useState(!cockpit.hidden);
   useEffect(() => {
     const note = () => setVisible(!cockpit.hidden);

@@ -295,7 +295,7 @@ export function Checkbox(props: { label: string; checked: boolean; onInput: (che
 
 /** A check box that selects a row, or all of them. */
 export function Tick({ label, checked, onInput }: { label: string; checked: boolean; onInput: (checked: boolean) => void }) {
-  return <input class="tick" type="checkbox" aria-label={label} checked={checked} onChange={(event) => onInput(event.currentTarget.checked)} />;
+  return <input class="row-selector" type="checkbox" aria-label={label} checked={checked} onChange={(event) => onInput(event.currentTarget.checked)} />;
 }
 
 /** Names with their values. */

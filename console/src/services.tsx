@@ -125,7 +125,7 @@ export function ServiceTable({ cluster, kind, services, measured, survival, act 
         </>
       }
     >
-      {services.length === 0 && <p>No VM is protected yet. Add one under “Configuration”.</p>}
+      {services.length === 0 && <p>No VM is protected yet. A running VM appears here by itself. Add a stopped one under “Configuration”.</p>}
       {services.length > 0 && (
         <Table
           label={`${capital(kind)}s`}

@@ -10,13 +10,24 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 const SHOTS = process.env.SHOTS ?? "node_modules/.cache/shots";
 const FLAGS = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-sync"];
 
-/** No step takes that long, even on a busy machine. */
-export const PATIENCE = 240_000;
+/** No step takes that long, even on a busy machine. A shorter time helps while writing a test. */
+export const PATIENCE = Number(process.env.PATIENCE_MS ?? 240_000);
 
 export async function openBrowser() {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium || command -v chromium-browser"], { encoding: "utf8" });
   const args = [...FLAGS, "--disable-component-update"];
-  return chromium.launch({ executablePath: executablePath.trim(), args, timeout: PATIENCE });
+  const browser = await chromium.launch({ executablePath: executablePath.trim(), args, timeout: PATIENCE });
+  process.once("uncaughtException", (error) => reportFailure(browser, error));
+  return browser;
+}
+
+/** A timeout says what was missing, and the pictures show what was there instead. */
+async function reportFailure(browser, error) {
+  console.error(error);
+  const pages = browser.contexts().flatMap((context) => context.pages());
+  await Promise.allSettled(pages.map((page, at) => page.screenshot({ path: `${SHOTS}/failure-${at + 1}.png`, timeout: 20_000 })));
+  console.error(`The pages at that moment are ${SHOTS}/failure-*.png`);
+  process.exit(1);
 }
 
 /** Opens the console that a server without a login serves. Errors in the page fail the test. */
@@ -48,7 +59,7 @@ export async function inspect(page, name) {
     for (const width of [1280, 400]) {
       await page.setViewportSize({ width, height: 900 });
       const fullPage = await page.evaluate(() => !document.querySelector("dialog") && document.body.scrollHeight < 2000);
-      await page.screenshot({ fullPage, path: `${SHOTS}/${name}-${colorScheme}-${width}.png` });
+      await page.screenshot({ fullPage, animations: "disabled", path: `${SHOTS}/${name}-${colorScheme}-${width}.png` });
       const overflow = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
       assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide at ${width}`);
       assert.deepEqual(await page.evaluate(cutLabels), [], `${name} at ${width}`);

@@ -50,8 +50,10 @@ await heading(page, "office: All is well");
 console.log("── new VMs are offered for protection");
 assert.match(await page.getByText(/^Create a VM/).innerText(), /^Create a VM(, on node[23])?$/);
 for (const vm of VMS) {
-  await lab("run", "node2", `cp ${GUESTS}/db1.qcow2 ${GUESTS}/${vm}.qcow2 && virt-install --quiet --import --noautoconsole --check all=off \
-    --name ${vm} --osinfo linux2020 --virt-type qemu --machine pc --memory 64 --disk ${GUESTS}/${vm}.qcow2,bus=virtio --network none --graphics vnc --video vga`);
+  // At first, desk1 ignores a request to shut down.
+  const image = vm === "desk1" ? "deaf1" : "db1";
+  await lab("run", "node2", `cp ${GUESTS}/${image}.qcow2 ${GUESTS}/${vm}.qcow2 && virt-install --quiet --import --noautoconsole --check all=off \
+    --name ${vm} --osinfo linux2020 --virt-type qemu --machine pc --memory 64 --vcpus 1 --disk ${GUESTS}/${vm}.qcow2,bus=virtio --network none --graphics vnc --video vga`);
   await press(page, `Protect ${vm}`);
   await putIntoForce(page);
 }
@@ -80,8 +82,8 @@ await page.waitForFunction(() => document.querySelector("img.screen")?.naturalWi
 await press(page, "Connect");
 const serial = page.locator(".serial .xterm-rows");
 await serial.getByText("desk1 runs on node2").waitFor();
-// The guest prints a line for each write to its disk.
-await page.waitForFunction(() => document.querySelector(".serial .xterm-rows").innerText.split("\n").filter((line) => line.trim()).length > 5);
+// The guest prints a dot for each write to its disk.
+await serial.getByText(/^\.{3}/).waitFor();
 await inspect(page, "guest");
 await page.locator(".serial").click();
 await page.keyboard.press("Control+]");
@@ -102,6 +104,8 @@ const link = new URL(await page.getByRole("link", { name: "Hardware and graphica
 assert.equal(link.hostname, "node2");
 const machines = await (await browser.newContext()).newPage();
 machines.setDefaultTimeout(PATIENCE);
+// The test hosts have no KVM, and cockpit-machines would ask about that first.
+await machines.addInitScript(() => localStorage.setItem("virtualization-disabled-ignored", "true"));
 await machines.goto(`${await serve(2)}${link.pathname}${link.hash}`);
 const frame = machines.frameLocator("iframe[name$='/machines']");
 await frame.locator("#vm-desk1-memory-count").getByRole("button").click();
@@ -109,6 +113,7 @@ await frame.locator("#vm-desk1-memory-modal-max-memory").fill("256");
 await frame.locator("#vm-desk1-memory-modal-save").click();
 await eventually("node1", "belay vm show desk1 | grep --quiet 262144");
 await machines.close();
+await lab("run", "node2", `cp ${GUESTS}/db1.qcow2 ${GUESTS}/desk1.qcow2`);
 
 console.log("── several VMs at once");
 await go(page, "Cluster");

@@ -29,6 +29,7 @@ fn create() -> Result<Lab> {
     let lab = Lab::create_with(crate::new_user::plain_system("host-trixie")?, &["node1", "node2", "node3"])?;
     lab.add_guest(Guest::new("web1"), 1)?;
     lab.add_guest(Guest::new("db1"), 2)?;
+    lab.add_guest(Guest { obeys_acpi: false, ..Guest::new("deaf1") }, 3)?;
     for host in lab.hosts() {
         lab.with_disk(&host.name, |root| install(root, "debug"))?;
         lab.with_disk(&host.name, install_console)?;
