@@ -268,7 +268,7 @@ try {
   assert.equal(await page.getByText(/Migrate|Hardware and|Serial console/).count(), 0);
   await inspect(page, "service");
   const convalesce = { name: "Start the stopped resources of service:guest0" };
-  await page.getByRole("button", convalesce).click();
+  await page.getByLabel("Alarms").getByRole("button", convalesce).click();
   await page.getByRole("dialog").getByRole("button", convalesce).click();
   await page.getByText("got: convalesce service:guest0").waitFor();
 
