@@ -64,7 +64,8 @@ pub(crate) fn members(status: &Status, console: &Console) -> String {
     let colour = console.colour;
     let mut out = String::new();
     let widest = widest(status.members.iter().map(|member| member.name.as_str()));
-    let shared = shared_gaps(status);
+    // A program that reads the table expects one line for each host.
+    let shared = if console.terminal { shared_gaps(status) } else { SharedGaps::new() };
     for member in &status.members {
         let (word, color) = state_word(member);
         let word = paint(&format!("{word:8}"), color, colour);
@@ -173,7 +174,7 @@ pub(crate) fn urgency(service: &ServiceStatus) -> Urgency {
 /// The table of these services, with problems first.
 ///
 /// If several services wait for the same reason, it is printed once above the table, with their names. With `brief`,
-/// those services get no rows of their own, and long lists of names are truncated.
+/// those services get no rows of their own, long lists of names are truncated, and disabled services come last.
 pub(crate) fn services(shown: &[&ServiceStatus], status: &Status, brief: bool, console: &Console) -> String {
     services_with(shown, status, brief, None, console)
 }
@@ -191,7 +192,11 @@ pub(crate) fn services_with(
 ) -> String {
     let names = members_by_id(status);
     let mut shown = shown.to_vec();
-    shown.sort_by_key(|service| urgency(service));
+    // Programs may rely on the order that the released lists have.
+    shown.sort_by_key(|service| match urgency(service) {
+        Urgency::Disabled if !brief => Urgency::NotRunning,
+        other => other,
+    });
     let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for service in &shown {
         if let Some(reason) = &service.waiting

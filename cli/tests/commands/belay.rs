@@ -307,7 +307,9 @@ fn a_remark_that_several_hosts_share_stands_once() {
     for host in &mut status.members[..2] {
         host.unprotected = Some(format!("it was never fenced: belay fence test {}", host.name));
     }
-    let out = run(TestCluster::new(Script::new(status)).socket(), 80, "belay status").out;
+    let world = TestCluster::new(Script::new(status));
+    assert_eq!(run(world.socket(), 80, "belay node list").out.lines().count(), 3);
+    let out = run_on_terminal(world.socket(), 200, "belay status").out;
     assert_eq!((out.matches("UNPROTECTED").count(), out.matches("never fenced").count()), (2, 1), "{out}");
     assert!(
         out.contains("For node1.example.com, node2.example.com: it was never fenced: belay fence test HOST"),
