@@ -345,7 +345,7 @@ pub(crate) fn apply_validated(
     }
     // `submit_expecting` opens a new connection. The daemon closes idle ones, and the administrator may have
     // read the preview for a long time.
-    let (what, handled) = (format!("version {version} was not applied"), is_repeated.then_some(Code::Again));
+    let (what, handled) = (format!("version {version} is not active"), is_repeated.then_some(Code::Again));
     if submit_expecting(socket, request, (&what, handled.as_slice()), None, console)?.code == Code::Again {
         return Ok(Outcome::Overtaken);
     }
