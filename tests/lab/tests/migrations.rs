@@ -34,7 +34,7 @@ fn ready(cluster: &Cluster) -> Result<()> {
     cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE)?;
     ["a", "b", "busy", "101"].iter().for_each(|vm| cluster.watch.migrating(vm));
     let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system"><placement migration_bandwidth="13"/>|"#;
-    cluster.configure(cluster.host("h1")?, &format!(r#"{settings}; s|<clusternode |&cpus="2" |"#))
+    cluster.configure(cluster.host("h1")?, &format!(r#"{settings}; s|<clusternode |&cpus="1" |"#))
 }
 
 /// Runs a command, which must end with this status and say these texts.
@@ -57,9 +57,9 @@ pub(crate) fn comes_to_say(host: &Host, command: &str, text: &str) -> Result<()>
 fn balance(cluster: &Cluster) -> Result<()> {
     let host = cluster.host("h3")?;
     says(host, "belay migrate a b busy --to h1", 0, &["migrate vm:busy: done; it runs on h1"])?;
-    comes_to_say(host, "belay status", "Uneven load: h1 has 37 %")?;
-    says(host, "belay balance </dev/null", 1, &["vm:a  h1 -> h2  gains 12.5 points", "Nothing was changed"])?;
-    says(host, "belay balance --yes", 0, &["vm:b runs on h3", "37 % ->  12 %"])?;
+    comes_to_say(host, "belay status", "Uneven load: h1 has 75 %")?;
+    says(host, "belay balance </dev/null", 1, &["vm:a  h1 -> h2  gains 25.0 points", "Nothing was changed"])?;
+    says(host, "belay balance --yes", 0, &["vm:b runs on h3", "75 % ->  25 %"])?;
     says(host, "belay balance --yes", 0, &["Nothing to do"])
 }
 
@@ -133,7 +133,9 @@ fn busy_guest(cluster: &Cluster) -> Result<()> {
     says(target, &format!("{migrate} --wait 1s"), 124, &[])?;
     comes_to_say(target, "belay status", &format!("to {}: round ", target.name))?;
     says(source, "ss -Htn dst 10.79.0.2", 0, &["ESTAB"])?;
+    says(target, "belay vm screenshot busy /root/busy.png", 1, &["which a screenshot could disturb"])?;
     says(target, "belay migrate busy --cancel", 0, &[&format!("done; it runs on {}", source.name)])?;
+    says(target, "belay vm screenshot busy /root/busy.png", 1, &["busy has no screen"])?;
 
     source.must("test $(virsh migrate-getspeed busy) = 1 && virsh migrate-setspeed busy 1000")?;
     source.must(

@@ -123,10 +123,17 @@ impl Domain {
     /// The bytes of a picture of its first screen.
     fn screenshot(&self) -> Result<Vec<u8>, Failure> {
         let uuid = self.uuid()?;
+        let definition = self.virsh(&["dumpxml", &uuid])?;
         // For each picture, libvirt writes the domain's AppArmor profile anew, without the files of a running job.
-        if self.has_job(&uuid)? {
+        if self.has_job(&uuid)? || definition.contains("<mirror ") {
             return Err(Failure::of(format!(
                 "{} is being backed up, copied or migrated, which a screenshot could disturb; try again afterwards",
+                self.name
+            )));
+        }
+        if !definition.contains("<video>") {
+            return Err(Failure::of(format!(
+                "{} has no screen, because it has no video device; use its serial console",
                 self.name
             )));
         }
@@ -143,11 +150,10 @@ impl Domain {
         Ok(bytes)
     }
 
-    /// Whether libvirt is running a long job for the domain, or mirroring one of its disks.
+    /// Whether libvirt is running a long job for the domain. Mirroring a disk does not count as one.
     fn has_job(&self, uuid: &str) -> Result<bool, Failure> {
         let job = self.virsh(&["domjobinfo", uuid])?;
-        let is_idle = job.lines().any(|line| line.split_whitespace().eq(["Job", "type:", "None"]));
-        Ok(!is_idle || self.virsh(&["dumpxml", uuid])?.contains("<mirror "))
+        Ok(!job.lines().any(|line| line.split_whitespace().eq(["Job", "type:", "None"])))
     }
 
     pub(super) fn definition(&self) -> Result<DomainDefinition, Failure> {
