@@ -46,7 +46,7 @@ export function whyNot(cluster: Cluster, action?: Partial<Action>): string | fal
 
 export function ActionButton({ cluster, action, act }: { cluster: Cluster; action: Action; act: (action: Action) => void }) {
   return (
-    <Button kind={action.danger ? "danger" : "secondary"} disabledBecause={whyNot(cluster, action)} onClick={() => act(action)}>
+    <Button kind={action.danger ? "secondary-danger" : "secondary"} disabledBecause={whyNot(cluster, action)} onClick={() => act(action)}>
       {action.title}
     </Button>
   );

@@ -54,7 +54,7 @@ export function Meter({ share }: { share: number }) {
 }
 
 interface ButtonProps {
-  kind?: "primary" | "secondary" | "danger" | "link" | "plain";
+  kind?: "primary" | "secondary" | "danger" | "secondary-danger" | "link" | "plain";
   /** Why the button does nothing now. The reader of a screen hears it too. */
   disabledBecause?: string | false | undefined;
   onClick?: () => void;
@@ -64,7 +64,7 @@ interface ButtonProps {
 }
 
 export function Button({ kind = "secondary", disabledBecause, onClick, label, submit, children }: ButtonProps) {
-  const shape = kind === "link" ? "pf-m-link pf-m-inline" : `pf-m-${kind}`;
+  const shape = kind === "link" ? "pf-m-link pf-m-inline" : kind === "secondary-danger" ? "pf-m-secondary pf-m-danger" : `pf-m-${kind}`;
   return (
     <button
       type={submit ? "submit" : "button"}

@@ -56,7 +56,8 @@ export async function inspect(page, name) {
   mkdirSync(SHOTS, { recursive: true });
   for (const colorScheme of ["light", "dark"]) {
     await page.emulateMedia({ colorScheme });
-    for (const width of [1280, 400]) {
+    // The second width is what Cockpit's navigation leaves of the first.
+    for (const width of [1280, 1040, 400]) {
       await page.setViewportSize({ width, height: 900 });
       const fullPage = await page.evaluate(() => !document.querySelector("dialog") && document.body.scrollHeight < 2000);
       await page.screenshot({ fullPage, animations: "disabled", path: `${SHOTS}/${name}-${colorScheme}-${width}.png` });

@@ -64,6 +64,7 @@ await row("desk1").locator('[data-label="CPU"]', { hasText: /^\d+ %$/ }).waitFor
 await row("desk1").locator('[data-label="Memory"]', { hasText: /^\d+ MiB$/ }).waitFor();
 await page.locator(".host", { hasText: "node3" }).getByText(/^CPU \d+ %$/).waitFor();
 await inspect(page, "healthy");
+assert.ok(await page.evaluate(() => [...document.fonts].some(({ status }) => status === "loaded")), "the page lacks Cockpit's font");
 for (const first of ["desk1", "desk2"]) {
   await press(page, "Sort by VM");
   await page.locator("tbody tr:first-child", { hasText: first }).waitFor();
