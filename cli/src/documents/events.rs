@@ -19,8 +19,8 @@ An event that was recorded by Belay 0.2.0 or earlier has a name only if that is 
 [failovers](json.md#failovers). The same applies to events that a host missed while some member was still running such a
 version.
 
-The events are grouped by [kind](journal.md#kinds). The tables give their highest severity: what an administrator has
-asked for, such as a fence test, is only a notice.
+The events are grouped by [kind](journal.md#kinds). The tables give their highest severity: the steps of a fencing that
+an administrator has asked for, as in a fence test, are only notices.
 ";
 
 #[test]

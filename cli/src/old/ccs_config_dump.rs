@@ -17,7 +17,7 @@ usage: ccs_config_dump [-r]
 
 Prints /etc/cluster/cluster.conf as XML, with passwords. Exit status 255 means a failure.
 
-  -r   Print the configuration in force instead
+  -r   Print the active configuration instead
 ",
     usage_status: FAILED,
     replaced: &[],

@@ -16,7 +16,7 @@ const COMMAND: OldCommand = OldCommand {
 usage: ccs_config_validate [-f <file> | -r] [-q] [-R <version>]
 
   -f, -l <file>   The file to check [/etc/cluster/cluster.conf]
-  -r              Check the configuration in force
+  -r              Check the active configuration
   -q              Print no result
   -R <version>    The file must have a higher config_version than this
 

@@ -179,7 +179,7 @@ rows! { FenceDaemon {
     "watchdog" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Words(
         &["auto", "always", "fallback", "never"],
         "write auto for hosts without a fence method, always to let every lost host reset itself, fallback for the same \
-         from three hosts on, or never",
+         with three hosts or a tie-breaker, or never",
     ) => watchdog;
     /// How long the watchdog may go unfed before it resets its host. A value below 5 s or above 60 s is replaced by that limit.
     /// Belay [raises the timeout](how-to/watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.

@@ -75,8 +75,8 @@ Examples:
 An on-board BMC runs on its host's power supplies, so it cannot confirm that the
 host is off when those fail. Without a second way to fence, the host's VMs then
 stay down until you run `belay ack-fence`. A switched PDU also serves as a
-fallback, and is the only choice in a two-node cluster. Add one with `belay
-fence-device add`.
+fallback, and is the only choice for two hosts without a tie-breaker. Add one
+with `belay fence-device add`.
 
 Examples:
   belay fence-device fallback watchdog

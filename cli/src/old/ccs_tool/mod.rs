@@ -32,7 +32,7 @@ const COMMAND: OldCommand = OldCommand {
 usage: ccs_tool <command> [options]
 
   update <file>                                  Put <file> into force on all hosts
-  query <xpath>                                  Print a value of the configuration in force, with passwords
+  query <xpath>                                  Print a value of the active configuration, with passwords
   create <cluster>                               Write a file for a cluster of this host
   addnode <name> [-n <id>] [-v <votes>] [-f <fence device>] [<setting>=<value>...]
   delnode <name>                                 Add or remove a host

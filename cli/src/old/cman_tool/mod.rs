@@ -32,7 +32,7 @@ usage: cman_tool <command> [options]
                               List the hosts; -a with addresses, -n only this one, -F only these fields:
                               id, name, type, addr, votes, exp, state
   services                    Show whom the cluster fences, and the lock spaces of the DLM
-  version                     Show the version of the configuration in force
+  version                     Show the version of the active configuration
   version -r                  Put /etc/cluster/cluster.conf into force on all hosts; its config_version must be higher
   wait [-q] [-t <seconds>]    Wait until this host is a member; -q until the cluster is quorate
   join [-w] [-q] [-t <seconds>]

@@ -82,7 +82,7 @@ impl Versions {
     pub(crate) fn in_force(&self) -> Result<u64, Failure> {
         let version = status_at(&self.socket)?.config_version;
         if version == 0 {
-            let text = "no configuration is in force yet, because the cluster has not been quorate: \
+            let text = "no configuration is active yet, because the cluster has not been quorate: \
                         see which members are missing with: belay status";
             return Err(Failure::of(text));
         }
