@@ -5,7 +5,7 @@
 //! hosts have restarted its VMs.
 //!
 //! The holder is a shell with the device as its standard output. It outlives the service (`KillMode=process`), and
-//! exits when a daemon writes a line to its named pipe.
+//! exits when a daemon writes a line to its named pipe. There is no holder unless systemd runs `belayd`.
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
