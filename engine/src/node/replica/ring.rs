@@ -1,6 +1,7 @@
 //! What this host remembers about the ring across rounds: corosync's quorum reports, and when it last got a message.
 
 use crate::node::{Identity, Now};
+use belay_proto::Span;
 use belay_proto::ring::{RingId, RoundId};
 
 /// A shorter loss of quorum is not an outage, because corosync can pass through a smaller ring while it removes a dead
@@ -49,8 +50,10 @@ impl Ring {
         self.outage_ms >= if is_half { OUTAGE_OF_HALF_MIN_MS } else { OUTAGE_MIN_MS }
     }
 
-    pub(super) fn forget_outage(&mut self) {
-        self.outage_ms = 0;
+    /// Forgets the loss of quorum, and returns its duration if that was long enough for an outage.
+    pub(super) fn take_outage(&mut self) -> Option<Span> {
+        let outage_ms = std::mem::take(&mut self.outage_ms);
+        (outage_ms >= OUTAGE_MIN_MS).then_some(Span(outage_ms))
     }
 
     pub(super) fn forget_quorum(&mut self) {

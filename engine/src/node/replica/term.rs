@@ -148,7 +148,10 @@ impl Replica {
         let entry = Entry::new(id.initiator, term_votes.time(round, &self.state, &staying), EntryPayload::View(view));
         self.term_is_open = true;
         self.lost_round = None;
-        self.ring.forget_outage();
+        // No event can be recorded without quorum, so this may be the only trace of a switch that has rebooted.
+        if let Some(outage) = self.ring.take_outage() {
+            step.log(Severity::Notice, format!("this host had no quorum for {outage}"));
+        }
         if self.voter.regain_state() && self.state.config().is_none() {
             let text = "no host has the cluster's state any more, so the cluster starts afresh from cluster.conf";
             step.log(Severity::Critical, text);

@@ -250,6 +250,20 @@ fn a_host_that_has_never_been_a_member_does_not_count_for_the_quorum() {
 }
 
 #[test]
+fn the_journal_tells_how_long_an_outage_lasted() {
+    for (outage_ms, told) in [(90_000, "this host had no quorum for 1m30s"), (100, "")] {
+        let mut host = TestHost::quorate();
+        host.step(Event::RingView { ring: ring(2), members: vec![ME], hosts: vec![ME] });
+        host.step(Event::RingQuorum { ring: ring(2), quorate: false });
+        host.deliver();
+        host.now_ms += outage_ms;
+        host.step(Event::RingView { ring: ring(3), members: vec![ME], hosts: vec![ME] });
+        host.step(Event::RingQuorum { ring: ring(3), quorate: true });
+        assert_eq!(logged(&host.deliver()), told);
+    }
+}
+
+#[test]
 fn quorum_that_returns_before_its_loss_was_delivered_makes_the_view_quorate_again() {
     let mut host = TestHost::quorate();
     host.step(Event::RingQuorum { ring: ring(1), quorate: false });
