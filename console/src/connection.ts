@@ -71,8 +71,10 @@ export class Connection {
   }
 
   close() {
-    this.#channel?.close();
+    const channel = this.#channel;
+    // This comes first, because the channel reports its closing at once, and that would count as the daemon's doing.
     this.#ended(new CallError("closed", "the connection was closed"));
+    channel?.close();
   }
 
   #send(call: { method: string; parameters: object; more?: boolean }, waiting: Waiting) {
