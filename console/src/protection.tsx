@@ -10,6 +10,9 @@ export const NEVER_FENCED = "it was never fenced";
 /** How it begins its reason if a host needs a fallback for its BMC. */
 export const BMC_ALONE = "its BMC alone does not cover a loss of power";
 
+/** How it continues if the watchdog has been chosen, but does not work on that host. */
+export const NOT_ARMED = ", and its watchdog is not armed";
+
 export const USE_WATCHDOG: Action = { title: "Use the watchdog", words: ["fence-device", "fallback", "watchdog"], change: true };
 export const ACCEPT_RISK: Action = { title: "Rely on the BMCs alone", words: ["fence-device", "fallback", "none"], change: true };
 
@@ -19,13 +22,18 @@ export interface Gap {
   actions: Action[];
 }
 
+function remedies(reason: string): Action[] {
+  if (reason.startsWith(BMC_ALONE + NOT_ARMED)) return [ACCEPT_RISK];
+  return reason.startsWith(BMC_ALONE) ? [USE_WATCHDOG, ACCEPT_RISK] : [];
+}
+
 /** The reasons other than a missing test that several hosts share, or that a button resolves. */
 export function gapsOf(members: Member[]): Gap[] {
   const hosts = new Map<string, string[]>();
   for (const { name, unprotected: reason } of members.filter((host) => !isUntested(host))) {
     if (reason) hosts.set(reason, [...(hosts.get(reason) ?? []), name]);
   }
-  const gaps = [...hosts].map(([reason, hosts]) => ({ hosts, reason, actions: reason.startsWith(BMC_ALONE) ? [USE_WATCHDOG, ACCEPT_RISK] : [] }));
+  const gaps = [...hosts].map(([reason, hosts]) => ({ hosts, reason, actions: remedies(reason) }));
   return gaps.filter(({ hosts, actions }) => hosts.length > 1 || actions.length > 0);
 }
 

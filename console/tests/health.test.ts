@@ -3,7 +3,7 @@ import { readFileSync } from "node:fs";
 import test from "node:test";
 import { healthOf, running } from "../src/health";
 import type { Member, Service, Status } from "../src/interface";
-import { BMC_ALONE, NEVER_FENCED, gapsOf, untested } from "../src/protection";
+import { BMC_ALONE, NEVER_FENCED, NOT_ARMED, gapsOf, untested } from "../src/protection";
 
 const NEVER = { unprotected: `${NEVER_FENCED} so far with these devices; to test them, run: belay fence test node1` };
 const NO_DEVICE = { unprotected: "it has no fence device and no watchdog, so Belay cannot fence it" };
@@ -69,9 +69,10 @@ test("a reason leaves the list of hosts if several share it, or if it has button
   const gaps = (...changes: Partial<Member>[]) => gapsOf(hosts(...changes)).map(({ hosts, actions }) => `${hosts.join()}: ${actions.length}`);
   assert.deepEqual(gaps(NO_DEVICE, NEVER, NEVER), []);
   assert.deepEqual(gaps(NO_DEVICE, { unprotected: `${BMC_ALONE}; add a PDU` }, NO_DEVICE), ["node1,node3: 0", "node2: 2"]);
+  assert.deepEqual(gaps({ unprotected: BMC_ALONE + NOT_ARMED }), ["node1: 1"]);
 });
 
 test("the daemon still words its reasons as the console expects", () => {
   const source = readFileSync("../engine/src/state/fencing/protection.rs", "utf8");
-  assert.ok(source.includes(`"${NEVER_FENCED} `) && source.includes(`"${BMC_ALONE}"`));
+  assert.ok(source.includes(`"${NEVER_FENCED} `) && source.includes(`"${BMC_ALONE}"`) && source.includes(`{BMC_ALONE}${NOT_ARMED}`));
 });

@@ -27,7 +27,7 @@ pub(crate) fn virsh_within(
     prepare: impl FnOnce(Program) -> Program,
 ) -> Result<String, Failure> {
     let program = Program::new("virsh", limit).args(["--quiet", "--connect", uri]).args(words);
-    let ended = prepare(program).run().map_err(Failure::of)?;
+    let ended = prepare(program).run().map_err(|error| Failure::of(format!("libvirt on {host} ({uri}): {error}")))?;
     let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
     if ended.status.success() {
         Ok(ended.stdout)

@@ -122,6 +122,8 @@ fn a_vm_that_cannot_be_taken_from_libvirt_is_refused_with_what_to_do() {
     let cluster = TestCluster::new(Script::new(alpha()));
     let unknown = run(cluster.socket(), 80, "belay vm add web9");
     assert!(unknown.status == 1 && unknown.err.contains("has no domain 'web9'"), "{unknown}");
+    let protected = run(cluster.socket(), 80, "belay vm add guest1");
+    assert!(protected.status == 1 && protected.err.contains("vm:guest1 is already protected"), "{protected}");
     let domain = DomainDefinition { persistent: Some(xml(1).into()), saved: true, ..DomainDefinition::default() };
     let cluster = TestCluster::new(Script { domain, ..Script::new(alpha()) });
     let saved = run(cluster.socket(), 80, "belay vm add web2");

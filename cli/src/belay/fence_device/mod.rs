@@ -16,6 +16,7 @@ use belay_config::model::{Device, FenceDevice, Method, Node};
 use clap::Subcommand;
 use login_test::LoginTest;
 use serde::Serialize;
+use std::io::IsTerminal;
 use std::path::Path;
 
 /// List, add, change and remove fence devices
@@ -98,7 +99,11 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
     let mut ask_for_missing = |settings: Vec<String>| -> Result<Attributes, Failure> {
         let asked = |text: String| match text.split_once('=') {
             Some((name, value)) => Ok((name.to_owned(), value.to_owned())),
-            None => console.ask_for(&format!("{text}: "), is_secret(&text)).map(|value| (text, value)),
+            None => {
+                // Nobody answers a prompt if the value is piped in, as the web console does with a password.
+                let prompt = if std::io::stdin().is_terminal() { format!("{text}: ") } else { String::new() };
+                console.ask_for(&prompt, is_secret(&text)).map(|value| (text, value))
+            }
         };
         settings.into_iter().map(asked).collect()
     };

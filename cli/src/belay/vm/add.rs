@@ -10,7 +10,7 @@ use crate::shared::config::findings::read;
 use crate::shared::config::if_needed::IdempotentOptions;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::call;
-use crate::shared::names::member_name;
+use crate::shared::names::{member_name, service};
 use crate::shared::request::run_for_cluster;
 use crate::shared::service_check;
 use crate::shared::simulation::Effects;
@@ -127,6 +127,11 @@ fn obtain_definition(
     };
     let text = match file {
         Some(file) => from_file(socket, name, file, console)?,
+        None if domain.persistent.is_none() && domain.running.is_none() && service(&status, vm).is_some() => {
+            return Err(Failure::of(format!(
+                "{vm} is already protected; change it with belay vm set or belay vm edit"
+            )));
+        }
         None => from_libvirt(name, &domain)?,
     };
     // Check for disks that another VM uses, unless `from_file` has done that. A domain that is already running is
