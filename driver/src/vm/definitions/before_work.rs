@@ -12,11 +12,12 @@ use belay_proto::agent::CallKind;
 use belay_proto::{DefinitionText, ServiceName};
 use std::time::Duration;
 
-/// How long work waits at most. A change that it has missed is kept aside, with an alarm.
-const WAIT: Duration = Duration::from_secs(5);
-/// The same once a change has been found, and for a VM that was off on purpose, whose disks may have been moved meanwhile.
-/// It is long enough for the pending call and the VM's own one to time out.
-const WAIT_FOR_CHANGES: Duration = Duration::from_secs(20);
+/// How long work waits at most, which is enough for the pending call and the VM's own one to time out. A change that it
+/// has missed is kept aside, with an alarm.
+const WAIT: Duration = Duration::from_secs(20);
+/// The same for a restart, because its VM is down meanwhile. It does not apply once a change has been found, or to a VM
+/// that was off on purpose, whose disks may have been moved meanwhile.
+const WAIT_OF_RESTART: Duration = Duration::from_secs(5);
 
 /// Work that is waiting for a comparison.
 #[derive(Debug)]
@@ -43,7 +44,7 @@ impl Definitions {
         if !needs_comparison || self.compared_for.get(vm) == Some(work) {
             return false;
         }
-        let until = now + if stored.has_rested { WAIT_FOR_CHANGES } else { WAIT };
+        let until = now + if work.kind == Kind::Start && !stored.has_rested { WAIT_OF_RESTART } else { WAIT };
         if self.holds.get(vm).is_none_or(|hold| hold.work != *work) {
             self.holds.insert(vm.clone(), Hold { work: work.clone(), since: now, until, is_asked: false });
             self.due.insert(vm.clone());
@@ -72,7 +73,7 @@ impl Definitions {
 
     /// Gives a change that has been found the time to take effect.
     pub(super) fn prolong_hold(&mut self, vm: &ServiceName) {
-        self.holds.get_mut(vm).into_iter().for_each(|hold| hold.until = hold.since + WAIT_FOR_CHANGES);
+        self.holds.get_mut(vm).into_iter().for_each(|hold| hold.until = hold.since + WAIT);
     }
 
     /// Lets the work go whose wait is over. Returns whether there was any.

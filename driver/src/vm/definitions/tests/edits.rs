@@ -139,6 +139,15 @@ fn a_stop_waits_until_libvirt_has_the_active_version() {
 }
 
 #[test]
+fn only_a_start_overtakes_a_comparison_that_waits_behind_a_slow_call() {
+    for kind in [Kind::Start, Kind::Stop, Kind::Migrate] {
+        let mut host = adopting();
+        assert!(host.holds_back(kind));
+        assert_eq!(host.definitions.release(crate::Moment(15_000)), kind == Kind::Start, "{kind:?}");
+    }
+}
+
+#[test]
 fn work_does_not_wait_beyond_its_deadline_or_on_another_host() {
     let mut host = adopting();
     assert!(host.holds_back(Kind::Start) && !host.holds_back(Kind::HandOver));
