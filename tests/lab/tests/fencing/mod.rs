@@ -32,14 +32,13 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a BMC fails a few requests", devices::busy)
         .scene("a fence device belongs to another machine", devices::of_another_machine)
         .scene("two hosts have each other's BMC", devices::swapped)
+        .scene("a host has two power supplies", devices::two_supplies)
         .scene("the network of a host flaps", networks::flapping)
         .scene("a host can send and not receive", networks::one_way)
         .scene("storage hangs on one host", storage::hangs_on_one_host)
         .scene("storage gives errors on one host", storage::fails_on_one_host)
         .scene("libvirt hangs, and Belay restarts it", libvirt::is_restarted)
         .scene("libvirt stays dead, and the VMs that wait for it start elsewhere", libvirt::stays_dead)
-        // No later scene may fence h4, which boots so fast here that its second supply could stay off.
-        .scene("a host has two power supplies", devices::two_supplies)
         .scene("a host dies with its BMC, and its removal starts its VMs elsewhere", hosts::removed_when_dead)
         .tests()
 }
