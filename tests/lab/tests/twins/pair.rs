@@ -118,19 +118,11 @@ impl<'a> Pair<'a> {
         let is_trouble = |event: &&Value| !["info", "notice"].iter().any(|level| event["severity"] == *level);
         let mut trouble: Vec<String> =
             events.iter().filter(is_trouble).map(|event| event["text"].to_string()).collect();
-        // A host check that ran before Belay saw the change may have missed a file that the case has deleted. Its alarm
-        // lasts until the check of the new definition has ended.
-        if until("no alarm", PATIENCE, || self.alarms().ok().filter(Vec::is_empty)).is_err() {
-            trouble.extend(self.alarms()?);
-        }
-        ensure!(trouble.is_empty(), "Belay reports: {}", trouble.join("; "));
-        Ok(())
-    }
-
-    fn alarms(&self) -> Result<Vec<String>> {
         let status: Value = serde_json::from_str(&self.must(PROTECTED, "belay status --json; true")?)?;
         let alarms = status["alarms"].as_array().context("the status has no alarms")?.iter().map(Value::to_string);
-        Ok(alarms.filter(|alarm| alarm.contains(&self.vm(PROTECTED))).collect())
+        trouble.extend(alarms.filter(|alarm| alarm.contains(&self.vm(PROTECTED))));
+        ensure!(trouble.is_empty(), "Belay reports: {}", trouble.join("; "));
+        Ok(())
     }
 
     pub(super) fn last_events(&self) -> String {
