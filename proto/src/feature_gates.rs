@@ -355,6 +355,8 @@ rules! {
         FindingsAreComparedByKind,
         /// What an administrator had asked for, such as a fence test, led to events with the severity of a failure.
         RequestsAreNoFailures,
+        /// A check that had begun before a VM got other disks raised an alarm if a former image was deleted.
+        NewDisksAreChecked,
     }
 }
 

@@ -1,5 +1,5 @@
-//! Schedules the rounds of host checks: one every night, and retries with exponential backoff while a host reports a
-//! problem.
+//! Schedules the rounds of host checks: one every night, retries with exponential backoff while a host reports a
+//! problem, and one at once if that problem may concern the former disks of a VM.
 
 use super::{Plan, never};
 use crate::overview::Overview;
@@ -26,13 +26,13 @@ fn run(draft: &mut Draft<'_>) {
 /// Whether a round of checks should begin at this time.
 pub(crate) fn is_due(state: &State, time: Timestamp) -> bool {
     let (checks, Overview { context, membership, .. }) = (state.checks(), state.overview());
+    // Let the current round finish first. With thousands of VMs a round takes minutes, and one that is always
+    // superseded would never produce a result.
+    let is_complete = || membership.iter().all(|(id, _)| checks.order(membership, id).is_none());
+    // Do not retry early while storage hangs. `storage_timeout` can count from the start of the round, so each new
+    // round would postpone the failover.
+    let storage_hangs = || membership.iter().any(|(_, it)| it.in_view() && !it.hanging_storage.services.is_empty());
     let is_retry_due = || {
-        // Let the current round finish first. With thousands of VMs a round takes minutes, and one that is always
-        // superseded would never produce a result.
-        let is_complete = || membership.iter().all(|(id, _)| checks.order(membership, id).is_none());
-        // Do not retry early while storage hangs. `storage_timeout` can count from the start of the round, so each new
-        // round would postpone the failover.
-        let storage_hangs = || membership.iter().any(|(_, it)| it.in_view() && !it.hanging_storage.services.is_empty());
         let pause = Span(FIRST_PAUSE.0 << checks.repeats().min(10));
         checks.begun() + LONGEST_PAUSE <= time
             || context.has(FeatureGate::ChecksBackOff)
@@ -41,5 +41,9 @@ pub(crate) fn is_due(state: &State, time: Timestamp) -> bool {
                 && !storage_hangs()
     };
     let has_problem = || membership.iter().any(|(_, record)| record.in_view() && record.check.needs_repeating());
-    checks.night().is_some_and(|night| night <= time || is_retry_due() && has_problem())
+    let is_outdated = || {
+        let mut found = membership.iter().filter(|(_, it)| it.in_view()).flat_map(|(_, it)| &it.check.found);
+        found.any(|found| checks.may_be_outdated(found)) && is_complete() && !storage_hangs()
+    };
+    checks.night().is_some_and(|night| night <= time || is_retry_due() && has_problem() || is_outdated())
 }

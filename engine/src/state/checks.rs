@@ -12,10 +12,10 @@ use super::context::Context;
 use super::failed_starts::FailedStart;
 use super::membership::Membership;
 use super::membership::record::NodeRecord;
-use belay_proto::check::{FindingKind, Found};
+use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::{FeatureGate, Incarnation, NodeId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// The time of the nightly round, 02:00 UTC. Cluster time has no time zone.
@@ -28,6 +28,9 @@ pub(crate) struct Checks {
     /// The number of consecutive rounds that were only retries, which determines the backoff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     repeats: Option<u32>,
+    /// The VMs whose disks have changed since the round began, so that it checks their former images.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    with_new_disks: BTreeSet<ServiceName>,
 }
 
 /// The last report of a host.
@@ -57,6 +60,41 @@ impl Checks {
     pub(super) fn begin(&mut self, context: &Context) {
         self.round = self.round.saturating_add(1);
         (self.begun, self.repeats) = (context.time, None);
+        self.with_new_disks.clear();
+    }
+
+    /// Notes that a VM has other images on the same storage. That begins no round, because snapshots are frequent, and
+    /// a round that is always superseded would never produce a result.
+    pub(super) fn note_new_disks(&mut self, context: &Context, vm: &ServiceName) {
+        if context.has(FeatureGate::NewDisksAreChecked) {
+            self.with_new_disks.insert(vm.clone());
+        }
+    }
+
+    /// Whether a finding may concern images that its VM no longer uses.
+    pub(crate) fn may_be_outdated(&self, found: &Found) -> bool {
+        matches!(found.finding.kind, FindingKind::Storage | FindingKind::NotChecked)
+            && self.with_new_disks.iter().any(|vm| found.names(vm))
+    }
+
+    /// Turns a report's new findings about the storage of VMs with new disks into "not checked". A former image may have
+    /// been merged and deleted, which is no reason for an alarm.
+    fn discount_former_disks(&self, report: &mut Vec<Found>, last_report: &[Found]) {
+        let mut unchecked = BTreeSet::new();
+        report.retain_mut(|found| {
+            if found.finding.kind != FindingKind::Storage || !self.may_be_outdated(found) {
+                return true;
+            }
+            let is_known =
+                |vm: &ServiceName| last_report.iter().any(|old| old.finding == found.finding && old.names(vm));
+            let is_doubtful = |vm: ServiceName| self.with_new_disks.contains(&vm) && !is_known(&vm);
+            unchecked.extend(found.vms.extract_if(.., |vm| ServiceName::vm(vm).is_ok_and(is_doubtful)));
+            !found.is_of_host()
+        });
+        if !unchecked.is_empty() {
+            let finding = Finding::new(FindingKind::NotChecked, "its disks changed during the check");
+            report.push(Found::new(finding, unchecked.into_iter().collect()));
+        }
     }
 
     /// Begins a round although nothing has changed.
@@ -155,6 +193,7 @@ impl State {
             found.vms.sort();
             found.services.sort();
         }
+        self.checks.discount_former_disks(&mut found, &record.check.found);
         let is_gone = |old: &Found| {
             (old.finding.kind.prevents_start() || old.finding.kind == FindingKind::NotChecked) && !found.contains(old)
         };
@@ -174,7 +213,7 @@ impl State {
 
 belay_proto::since! {
     struct HostCheck { FIRST: round, by, found; V0_4: recovered; V0_5: failed_starts; }
-    struct Checks { FIRST: round, begun; V0_4: repeats; }
+    struct Checks { FIRST: round, begun; V0_4: repeats; V0_5: with_new_disks; }
 }
 
 #[cfg(test)]
@@ -183,7 +222,8 @@ mod tests {
 
     #[test]
     fn the_next_round_begins_in_the_next_night() {
-        let due = |begun| Checks { round: 1, begun: Timestamp(begun), repeats: None }.night().map(|night| night.0);
+        let due =
+            |begun| Checks { round: 1, begun: Timestamp(begun), ..Checks::default() }.night().map(|night| night.0);
         assert_eq!(due(0), Some(NIGHT_MS));
         assert_eq!(due(NIGHT_MS - 1), Some(NIGHT_MS));
         assert_eq!(due(NIGHT_MS), Some(NIGHT_MS + DAY_MS));

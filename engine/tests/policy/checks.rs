@@ -127,6 +127,48 @@ fn all_hosts_compare_their_storage_when_the_disks_of_a_vm_lie_elsewhere() {
     assert_eq!(report("/vms/a.snapshot", "san"), Some(disks("/vms/a.snapshot", "san")));
 }
 
+fn missing_image() -> Vec<Found> {
+    vec![found(Finding::new(FindingKind::Storage, "/vms/a does not exist"), &["a"])]
+}
+
+impl Cluster {
+    fn all_miss_the_image(&mut self) {
+        [ONE, TWO, THREE].into_iter().for_each(|node| self.checked(node, Some(missing_image())));
+    }
+
+    fn copy_the_disk(&mut self) {
+        let (was, now) = (Some("file /vms/a".to_owned()), Some("file /vms/a.copy".to_owned()));
+        let disk =
+            KnownDisk { target: "vda".to_owned(), was, now, element: None, format: None, facts: DiskFacts::default() };
+        self.apply(ONE, EntryPayload::Disks { vm: a(), disks: vec![disk].into() });
+    }
+
+    fn has_unprotected_vm(&self) -> bool {
+        self.alarm_texts().iter().any(|alarm| alarm.contains("can run on"))
+    }
+}
+
+#[test]
+fn a_round_that_began_before_a_vm_got_other_disks_raises_no_alarm_for_the_former_image() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.copy_the_disk();
+    cluster.all_miss_the_image();
+    assert!(!cluster.has_unprotected_vm());
+    assert_eq!(cluster.state.check_results().waiting_for, [ONE, TWO, THREE]);
+    cluster.all_miss_the_image();
+    assert!(cluster.has_unprotected_vm(), "this round has checked the present disks");
+    assert_eq!(cluster.state.check_results().waiting_for, []);
+}
+
+#[test]
+fn hosts_that_miss_an_image_check_again_at_once_when_its_vm_has_other_disks() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    cluster.all_miss_the_image();
+    cluster.copy_the_disk();
+    assert_eq!(cluster.state.check_results().waiting_for, [ONE, TWO, THREE]);
+    assert!(cluster.has_unprotected_vm(), "the hosts may lack the whole storage");
+}
+
 #[test]
 fn hosts_check_again_soon_while_one_lacks_something() {
     let mut cluster = Cluster::new();

@@ -57,6 +57,8 @@ impl DefinitionEditor<'_> {
         if is_elsewhere {
             // Have all hosts check that they see the same storage.
             self.checks.begin(self.context);
+        } else {
+            self.checks.note_new_disks(self.context, vm);
         }
         if text.is_some() {
             (record.text, record.version) = (text, record.version + 1);
