@@ -150,6 +150,12 @@ impl Job {
         matches!(self.kind, Kind::Build | Kind::BuildOfTests)
     }
 
+    /// Whether it keeps all cores busy by itself. Two such jobs at once starve the daemons, and commands time out.
+    #[must_use]
+    pub fn takes_all_cores(&self) -> bool {
+        matches!(self.name.as_str(), "lab/twins" | "lab/own:twins")
+    }
+
     /// The names under which it reports.
     #[must_use]
     pub fn names(&self) -> &[String] {

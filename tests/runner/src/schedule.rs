@@ -1,6 +1,6 @@
 //! The scheduler: starts each job, in the order of the list, once its builds have passed and its lane has a free slot.
 
-use crate::job::{Ended, Job, Kind, Lane, Outcome};
+use crate::job::{Ended, Job, Kind, Outcome};
 use crate::results::Results;
 use anyhow::Result;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ struct Queue {
     waiting: Vec<Job>,
     /// The builds that run although no job needs them yet.
     wanted: BTreeSet<String>,
-    running: Vec<Lane>,
+    running: Vec<Job>,
     /// Whether each build that has ended has passed.
     built: BTreeMap<String, bool>,
 }
@@ -109,9 +109,10 @@ impl Queue {
     fn take_ready(&mut self) -> Vec<Job> {
         let mut ready = Vec::new();
         for job in std::mem::take(&mut self.waiting) {
-            let has_room = self.running.iter().filter(|lane| **lane == job.lane).count() < job.lane.width();
+            let has_room = self.running.iter().filter(|other| other.lane == job.lane).count() < job.lane.width()
+                && !(job.takes_all_cores() && self.running.iter().any(Job::takes_all_cores));
             if has_room && self.is_wanted(&job) && job.needs.iter().all(|build| self.built.get(*build) == Some(&true)) {
-                self.running.push(job.lane);
+                self.running.push(job.clone());
                 ready.push(job);
             } else {
                 self.waiting.push(job);
@@ -121,7 +122,7 @@ impl Queue {
     }
 
     fn end(&mut self, job: &Job, passed: bool) {
-        if let Some(at) = self.running.iter().position(|lane| *lane == job.lane) {
+        if let Some(at) = self.running.iter().position(|other| other.name == job.name) {
             self.running.swap_remove(at);
         }
         if job.is_build() {

@@ -78,6 +78,24 @@ fn a_failed_build_fails_the_tests_that_need_it_and_no_others() {
 }
 
 #[test]
+fn the_suites_of_twins_run_one_after_the_other_beside_other_suites() {
+    let folder = tempfile::tempdir().unwrap();
+    let suite = |name, script: &str| Job {
+        lane: Lane::Lab,
+        folder: folder.path().to_owned(),
+        ..job(Kind::Test, name, &[], script)
+    };
+    let jobs = vec![
+        suite("lab/own:twins", "until test -e other || test -e second; do sleep 0.1; done; test -e other"),
+        suite("lab/twins", "touch second; test -e other"),
+        suite("lab/other", "touch other"),
+    ];
+    let mut results = run(jobs, &[]);
+    results.sort();
+    assert_eq!(results, ["ok lab/other", "ok lab/own:twins", "ok lab/twins"]);
+}
+
+#[test]
 fn a_test_that_needs_an_unknown_build_fails() {
     assert_eq!(run(vec![job(Kind::Test, "a/test", &["build/typo"], "true")], &[]), ["FAILED a/test"]);
 }

@@ -27,6 +27,8 @@ use std::time::Duration;
 use table::{FUNCTIONS, Line, NOT_PLAYED, Needs, READ_ONLY, SETTINGS, STORAGE};
 
 const PATIENCE: Duration = Duration::from_secs(180);
+/// How many pairs are played at the same time, for each CPU.
+const PAIRS_PER_CPU: usize = 2;
 /// How many cases with settings share a pair and its restart, which takes most of the time.
 const CASES_PER_PAIR: usize = 8;
 const SEQUENCES: u64 = 12;
@@ -221,8 +223,7 @@ fn play(cluster: &Cluster, pairs: &[Vec<Case>]) -> Result<()> {
         }
         Ok(failures)
     };
-    // One pair for each CPU. This suite also runs on another system at the same time, and more pairs starve the daemons.
-    let at_once = std::thread::available_parallelism()?.get().clamp(2, 8);
+    let at_once = PAIRS_PER_CPU * std::thread::available_parallelism()?.get().min(8);
     let failures = std::thread::scope(|scope| {
         let workers = Vec::from_iter((0..at_once).map(|_| scope.spawn(work)));
         workers.into_iter().map(|worker| worker.join().unwrap()).collect::<Result<Vec<_>>>()
