@@ -30,11 +30,14 @@ impl Ceph {
     /// When Ceph's packages are missing.
     pub fn start(lab: &Lab) -> Result<Self> {
         let (ceph, folder) = (Self { thread: lab.thread().handle() }, format!("{BASE}/ceph"));
+        // The read lease lasts an hour instead of 16 s. If it expires while the only OSD is suspended, Ceph 16 can leave the
+        // placement group "laggy" for good, and answer no request (https://tracker.ceph.com/issues/61650).
         ceph.admin(&format!(
             "mkdir -p {folder}/osd && cd {folder}
              printf '%s\\n' '[global]' fsid={FSID} mon_host={MONITOR} public_addr={MONITOR} keyring=$PWD/keys run_dir=$PWD \\
                  log_file=$PWD/log mon_cluster_log_file=$PWD/log crash_dir=$PWD mon_data=$PWD/mon osd_data=$PWD/osd \\
-                 osd_objectstore=memstore osd_pool_default_size=1 osd_crush_chooseleaf_type=0 >ceph.conf
+                 osd_objectstore=memstore osd_pool_default_size=1 osd_crush_chooseleaf_type=0 \\
+                 osd_pool_default_read_lease_ratio=180 >ceph.conf
              ceph-authtool -C keys -g -n mon. --cap mon 'allow *'
              ceph-authtool keys -g -n client.admin --cap mon 'allow *' --cap osd 'allow *'
              ceph-authtool keys -g -n osd.0 --cap mon 'profile osd' --cap osd 'allow *'
