@@ -150,10 +150,15 @@ impl Job {
         matches!(self.kind, Kind::Build | Kind::BuildOfTests)
     }
 
-    /// Whether it keeps all cores busy by itself. Two such jobs at once starve the daemons, and commands time out.
+    /// Whether the two jobs must not run at the same time.
+    ///
+    /// The twins keep all cores busy by themselves. Beside them, the daemons of other tests starve, and so do their own:
+    /// commands time out, and both jobs take longer than one after the other would.
     #[must_use]
-    pub fn takes_all_cores(&self) -> bool {
-        matches!(self.name.as_str(), "lab/twins" | "lab/own:twins")
+    pub fn excludes(&self, other: &Self) -> bool {
+        let takes_all_cores = |job: &Self| matches!(job.name.as_str(), "lab/twins" | "lab/own:twins");
+        let has_daemons = |job: &Self| matches!(job.lane, Lane::Lab | Lane::Daemons | Lane::Ring);
+        has_daemons(self) && has_daemons(other) && (takes_all_cores(self) || takes_all_cores(other))
     }
 
     /// The names under which it reports.

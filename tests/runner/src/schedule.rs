@@ -110,7 +110,7 @@ impl Queue {
         let mut ready = Vec::new();
         for job in std::mem::take(&mut self.waiting) {
             let has_room = self.running.iter().filter(|other| other.lane == job.lane).count() < job.lane.width()
-                && !(job.takes_all_cores() && self.running.iter().any(Job::takes_all_cores));
+                && !self.running.iter().any(|other| job.excludes(other));
             if has_room && self.is_wanted(&job) && job.needs.iter().all(|build| self.built.get(*build) == Some(&true)) {
                 self.running.push(job.clone());
                 ready.push(job);

@@ -78,21 +78,20 @@ fn a_failed_build_fails_the_tests_that_need_it_and_no_others() {
 }
 
 #[test]
-fn the_suites_of_twins_run_one_after_the_other_beside_other_suites() {
+fn only_jobs_without_daemons_run_beside_the_twins() {
     let folder = tempfile::tempdir().unwrap();
-    let suite = |name, script: &str| Job {
-        lane: Lane::Lab,
-        folder: folder.path().to_owned(),
-        ..job(Kind::Test, name, &[], script)
-    };
+    let test =
+        |name, lane, script: &str| Job { lane, folder: folder.path().to_owned(), ..job(Kind::Test, name, &[], script) };
     let jobs = vec![
-        suite("lab/own:twins", "until test -e other || test -e second; do sleep 0.1; done; test -e other"),
-        suite("lab/twins", "touch second; test -e other"),
-        suite("lab/other", "touch other"),
+        test("lab/own:twins", Lane::Lab, "until test -e computed; do sleep 0.1; done; sleep 0.2; touch ended"),
+        test("lab/twins", Lane::Lab, "test -e ended"),
+        test("lab/other", Lane::Lab, "test -e ended"),
+        test("cli/commands", Lane::Daemons, "test -e ended"),
+        test("engine/unit", Lane::Compute, "touch computed"),
     ];
     let mut results = run(jobs, &[]);
     results.sort();
-    assert_eq!(results, ["ok lab/other", "ok lab/own:twins", "ok lab/twins"]);
+    assert_eq!(results, ["ok cli/commands", "ok engine/unit", "ok lab/other", "ok lab/own:twins", "ok lab/twins"]);
 }
 
 #[test]
