@@ -45,12 +45,11 @@ pub(super) fn each_audit_fails(site: &Site) -> Result<()> {
     second.must(&format!("ip address add {ADDRESS}/32 dev lo && sleep 1; ip address flush dev lo to {ADDRESS}"))?;
     finds("had Address", || audit::data_is_safe(site))?;
 
-    // The lab's storage has no locks between hosts.
-    other.must(&format!("qemu-io -c 'write -P 0 512 512' {SHARED}/{vm}.qcow2"))?;
-    finds("another writer", || audit::data_is_safe(site))?;
-    host.must(&format!(
-        "belay disable {vm} && qemu-io -c 'write -P 0 512 512' {SHARED}/{vm}.qcow2 && belay enable {vm}"
-    ))?;
+    // The lab's storage has no locks between hosts. The guest overwrites unnoticed what is written between its check and
+    // its own write, so this is repeated.
+    let reset_counter = format!("qemu-io -c 'write -P 0 512 512' {SHARED}/{vm}.qcow2");
+    finds("another writer", || other.must(&reset_counter).and_then(|_| audit::data_is_safe(site)))?;
+    host.must(&format!("belay disable {vm} && {reset_counter} && belay enable {vm}"))?;
     finds("but its disk had acknowledged", || audit::data_is_safe(site))?;
     host.must(&format!("belay disable {vm}"))?;
     lab.forget_writes(vm)?;

@@ -100,10 +100,11 @@ NUMBER=0000${VM//[^0-9]/}; MAC=52:54:00:${NUMBER: -4:2}:${NUMBER: -2}
 image() { qemu-img create -q -f qcow2 "$1" 1M; }
 ansible_virt() { LC_ALL=C.UTF-8 ansible localhost -m community.libvirt.virt -a "$1" </dev/null 2>&1 | cat; }
 ansible_define() { ansible_virt "{\"command\": \"define\", \"xml\": \"{{ lookup('file', '$1') }}\"}"; }
-# virt-clone refreshes the pool, which fails if a case that runs in parallel deletes a file meanwhile.
+# virt-clone refreshes the pool, which fails if a case that runs in parallel clones a disk or deletes a file meanwhile.
 clone() {
     local output
     until output=$(virt-clone --original $VM --name $VM-clone --auto-clone 2>&1); do
+        [[ $output != *'has asynchronous jobs running'* ]] || continue
         [[ $output =~ /srv/vm/vm[^\']*\':\ No\ such\ file && ${BASH_REMATCH[0]} != */$VM* ]] || { echo "$output" >&2; return 1; }
     done
 }
