@@ -1,8 +1,8 @@
 //! Host checks: what is wrong with each host, and which services can run there (`belay doctor`, `belay vm check`).
 //!
 //! Checks run in numbered rounds. A round begins after each change to the configuration or to a VM definition, every
-//! night, on request, and at shorter intervals while a host lacks something. Each member then checks the VMs that it
-//! may have to run, and reports once. So does a host that joins.
+//! night, on request, at shorter intervals while a host lacks something, and at once if a finding may concern a VM's
+//! former disks. Each member then checks the VMs that it may have to run, and reports once. So does a host that joins.
 //!
 //! A check can be wrong, and must never keep a VM down. A host that seems to lack something for a VM is therefore not
 //! excluded, but only ranked last (`placement/choice.rs`).

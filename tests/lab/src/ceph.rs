@@ -30,8 +30,8 @@ impl Ceph {
     /// When Ceph's packages are missing.
     pub fn start(lab: &Lab) -> Result<Self> {
         let (ceph, folder) = (Self { thread: lab.thread().handle() }, format!("{BASE}/ceph"));
-        // The read lease lasts an hour instead of 16 s. If it expires while the only OSD is suspended, Ceph 16 can leave the
-        // placement group "laggy" for good, and answer no request (https://tracker.ceph.com/issues/61650).
+        // The read lease lasts an hour instead of 16 s. If it expires while the only OSD is suspended, the placement group
+        // stays "laggy" and answers no request, unless Ceph has the fix for https://tracker.ceph.com/issues/61650.
         ceph.admin(&format!(
             "mkdir -p {folder}/osd && cd {folder}
              printf '%s\\n' '[global]' fsid={FSID} mon_host={MONITOR} public_addr={MONITOR} keyring=$PWD/keys run_dir=$PWD \\
