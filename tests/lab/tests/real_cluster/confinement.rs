@@ -43,11 +43,5 @@ pub(crate) fn restricted_unit(cluster: &Cluster) -> Result<()> {
     ensure!(started.ok(), "the unit with the attempts did not run: {}", started.stderr);
     let inside = done(&host.must("cat /run/attempts")?);
     ensure!(inside == NEEDS, "inside of the unit these succeeded: {inside:?}");
-
-    let nice =
-        host.must("pid=$(systemctl show --value -p MainPID belayd) && ps -o ni= -p $pid && ps -o ni= --ppid $pid")?;
-    let nice = Vec::from_iter(nice.split_whitespace());
-    let only_the_daemon = matches!(&nice[..], ["-10", children @ ..] if children.iter().all(|nice| *nice == "0"));
-    ensure!(only_the_daemon && nice.len() > 1, "belayd and its children have the nice values {nice:?}");
     Ok(())
 }

@@ -6,6 +6,7 @@ mod confinement;
 mod faults;
 mod losses;
 mod narration;
+mod priority;
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -25,6 +26,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .also_on_own_system()
         .scene("the journal carries fields to search by", journal)
         .scene("what belayd starts is restricted by its unit", confinement::restricted_unit)
+        .scene("only the main loop of belayd has a raised priority", priority::only_of_the_main_loop)
         .scene("a QEMU process is killed and the VM is back in its place", faults::killed_guest)
         .also_on_own_system()
         .scene("belayd is killed; systemd restarts it and no VM notices", faults::killed_daemon)
