@@ -104,6 +104,7 @@ ansible_define() { ansible_virt "{\"command\": \"define\", \"xml\": \"{{ lookup(
 clone() {
     local output
     until output=$(virt-clone --original $VM --name $VM-clone --auto-clone 2>&1); do
+        sleep 0.5
         [[ $output != *'has asynchronous jobs running'* ]] || continue
         [[ $output =~ /srv/vm/vm[^\']*\':\ No\ such\ file && ${BASH_REMATCH[0]} != */$VM* ]] || { echo "$output" >&2; return 1; }
     done
