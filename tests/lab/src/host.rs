@@ -120,7 +120,7 @@ impl Host {
     /// When it does not start.
     pub fn power_on(&self) -> Result<()> {
         let name = self.name.clone();
-        self.thread.ask(move |machines| machines.power_on(&name))
+        self.thread.ask(move |machines| machines.switch_all_supplies_on(&name))
     }
 
     /// The CPU time that a service has used, with all processes that it started.

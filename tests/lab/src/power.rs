@@ -151,6 +151,15 @@ impl Machines {
         if runs { Ok(()) } else { self.power_off(host) }
     }
 
+    /// Boots a host with all its power supplies on. Belay raises an alarm for a supply that stays off while its host runs.
+    ///
+    /// # Errors
+    /// When the host does not start.
+    pub fn switch_all_supplies_on(&mut self, host: &str) -> Result<()> {
+        self.supplies_off.retain(|supply| supply.trim_end_matches(".2") != host);
+        self.power_on(host)
+    }
+
     /// Freezes all processes of a host at once, as when its kernel hangs, or resumes them.
     ///
     /// # Errors

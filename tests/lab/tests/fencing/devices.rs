@@ -99,10 +99,7 @@ pub(crate) fn two_supplies(cluster: &Cluster) -> Result<()> {
     // The lab's hosts boot so fast that they are back before the second supply is switched on, and Belay warns of that.
     until("a supply is on again", PATIENCE, || calls().find(|call| call.request == "set power 1"))?;
     // Otherwise a check of the device that is still off would raise an alarm during a later scene.
-    for port in [bmc::port(host.number), PORT] {
-        witness
-            .must(&format!("ipmitool -I lanplus -C 3 -H {BMC_ADDRESS} -p {port} -U {user} -P {password} power on"))?;
-    }
+    host.power_on()?;
     settled(cluster)
 }
 
