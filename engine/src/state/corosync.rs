@@ -267,7 +267,7 @@ pub(crate) fn trouble_text(name: &str, trouble: &str) -> String {
 pub(crate) fn unread_text(trouble: &str) -> String {
     format!(
         "corosync does not use the new corosync.conf: {trouble}; if only a restart helps, run this on all hosts at the same time, \
-         which touches no VM: systemctl restart corosync"
+         which touches no VM unless GFS2 or lvmlockd is in use: systemctl restart corosync"
     )
 }
 

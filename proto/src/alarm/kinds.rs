@@ -428,7 +428,8 @@ Configuration {
          gives. Fix that before you reboot any host, because the other hosts may already have written the new file."
     CorosyncConfNotUsed "corosync-conf-not-used" "Corosync has not loaded the new corosync.conf" []
         "The alarm gives corosync's reason. Some changes, such as a new IP address of a host, require a restart of corosync. In that \
-         case, run `systemctl restart corosync` on all hosts at the same time. The VMs keep running."
+         case, run `systemctl restart corosync` on all hosts at the same time. The VMs keep running. With GFS2 or \
+         `lvmlockd`, [shut the cluster down instead](how-to/san.md#gfs2-and-shared-volume-groups)."
     AuthkeyMissing "authkey-missing" "Cluster traffic is not encrypted, because the hosts have no key" ["corosync-keygen"]
         "Create a key on one host, and copy `/etc/corosync/authkey` to the others with `scp -p`. Belay turns encryption on once all \
          hosts are online and have the same key. Do this before you upgrade corosync beyond 3.1.10, because later versions [may \
