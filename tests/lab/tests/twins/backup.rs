@@ -9,7 +9,7 @@ use std::fs;
 const VM: &str = "web1";
 const CHAIN: &str = "/srv/vm/backup/web1/current";
 
-/// The script for the night, and the commands that restore, with the lab's paths.
+/// The script for the night, and the command that restores, with the lab's paths.
 fn recipe() -> Result<[String; 2]> {
     let page = fs::read_to_string(lab::repository().join("docs/how-to/vm-disks.md"))?;
     let page = page.replace("/backup/", "/srv/vm/backup/").replace("/vms/", "/srv/vm/");
@@ -65,16 +65,18 @@ fn night(cluster: &Cluster, kinds: &[&str]) -> Result<()> {
 }
 
 /// The guest must go on from the counter that it had during the last backup.
-fn restores(cluster: &Cluster, host: &Host, commands: &str, backed_up: std::ops::RangeInclusive<u32>) -> Result<()> {
-    let (prepare, enable) = commands.trim_end().rsplit_once("&&").context("there is only one command")?;
-    let output = host.run_within(prepare, PATIENCE)?;
-    ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
+fn restores(cluster: &Cluster, host: &Host, command: &str, backed_up: std::ops::RangeInclusive<u32>) -> Result<()> {
     let image = format!("/srv/vm/restored/{VM}.qcow2");
+    let switch = format!("belay disable {VM} && belay vm use-disk {VM} vda {image} --format qcow2");
+    for step in [command, &switch] {
+        let output = host.run_within(step, PATIENCE)?;
+        ensure!(output.ok(), "{}{}", output.stdout, output.stderr);
+    }
     let restored = host.counter(&image)?;
     ensure!(backed_up.contains(&restored), "the restored counter is {restored}, and not in {backed_up:?}");
     // A restore discards the later writes on purpose.
     cluster.lab.forget_writes(VM)?;
-    host.must(enable)?;
+    host.must(&format!("belay enable {VM}"))?;
     until("the guest writes to the restored image", PATIENCE, || {
         host.counter(&image).ok().filter(|now| *now > restored)
     })?;
