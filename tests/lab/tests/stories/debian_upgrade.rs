@@ -67,8 +67,7 @@ fn lose_upgraded_host(user: &Session) -> Result<()> {
             migrates(user, vm, &format!("belay migrate {vm} --to {}", host.name), host)?;
         }
         until("the VM is defined", PATIENCE, || host.must(&format!("virsh desc {vm} --config --title changed")).ok())?;
-        until("Belay sees the change", PATIENCE, || host.must(&format!("belay vm diff {vm} | grep changed")).ok())?;
-        user.types(host, &format!("belay vm adopt {vm} --yes"), &[])?;
+        until("Belay has the edit", PATIENCE, || host.must(&format!("belay vm show {vm} | grep '>changed<'")).ok())?;
     }
     user.types(host, "virsh snapshot-create-as q35-bios on-13 --disk-only", &[])?;
     until("the cluster knows the new image", PATIENCE, || host.must("belay events | grep -F q35-bios.on-13").ok())?;
