@@ -1,7 +1,10 @@
 //! `stop`: asks the guest to shut down, waits for the grace period, and then destroys the domain.
 //!
-//! The stop is complete when the process has exited, not when libvirt says so. If the domain has migrated meanwhile,
-//! the answer is `NothingToStop` rather than `Stopped`, because it is running on another host.
+//! Only the exit of the process proves the stop, whatever libvirt says. If the domain has migrated meanwhile, the
+//! answer is `NothingToStop` rather than `Stopped`, because it is running on another host.
+//!
+//! The answer also waits for libvirt to clean up, because that hands the images back to root. If the VM had started on
+//! another host by then, its guest could no longer write to an image on NFS.
 //!
 //! A paused or suspended guest cannot shut down, so it is resumed or woken first; otherwise it would lose its unsaved
 //! data. libvirt passes no shutdown request to a migrating guest, so an outgoing migration is cancelled first. A save,
@@ -21,7 +24,8 @@ use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::entry::GoneReason;
 use belay_proto::text::word;
 use belay_system::process::Pidfd;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::{Duration, Instant};
 
 /// How often to repeat the shutdown request, because a guest ignores it while it boots.
@@ -30,6 +34,9 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// How long the process may take to exit after libvirt has destroyed the domain.
 const EXIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long libvirt may take to clean up after the process has exited. After that, the VM's downtime weighs more.
+const CLEAN_UP_WITHIN: Duration = Duration::from_secs(30);
+const CLEAN_UP_POLL: Duration = Duration::from_millis(20);
 
 /// Asks the guest to shut down, and waits up to `grace_ms`. If it is still running then, or is unable to shut down, the
 /// domain is forced off if `destroy` is set, and the call fails otherwise. A `grace_ms` of 0 forces it off at once,
@@ -59,6 +66,7 @@ pub(super) fn stop(
     let process = context.domains.emulator(name, &active.uuid).map(|emulator| emulator.process);
     if process.is_none() && context.domains.sees_processes() {
         // The process has exited, and libvirt has not noticed yet.
+        wait_for_clean_up(open_call, Arc::new(active), name);
         return Ok(Answer::NothingToStop);
     }
     context.domains.note_started(name, &active.uuid, active.state);
@@ -69,7 +77,10 @@ pub(super) fn stop(
         return stop.destroy();
     }
     match (stop.ask_and_wait(grace)?, destroy) {
-        (End::Gone, _) => Ok(stop.answer_after_exit(false)),
+        (End::Gone, _) => {
+            wait_for_clean_up(open_call, Arc::clone(&stop.active), name);
+            Ok(stop.answer_after_exit(false))
+        }
         (_, true) => stop.destroy(),
         (End::Late, false) => Err(failed(format!(
             "{name} did not shut down within {} s, and Belay may not force it off in this stop; check its console",
@@ -80,6 +91,23 @@ pub(super) fn stop(
              this stop; run: virsh destroy {}",
             word(name)
         ))),
+    }
+}
+
+/// Waits until libvirt has cleaned up after a process that has exited by itself. libvirt keeps the domain locked from
+/// the moment it is inactive until that is done, so the question blocks meanwhile and needs a thread.
+fn wait_for_clean_up(open_call: &Arc<OpenCall>, active: Arc<Active>, name: &str) {
+    let at_most = CLEAN_UP_WITHIN.min(open_call.left() / 2);
+    let (open_call, (done, is_done)) = (Arc::clone(open_call), mpsc::channel());
+    spawn("clean-up", move || {
+        // This also ends with an error: once a transient domain is removed, or the call has been answered.
+        while let Ok(Ok(true)) = open_call.in_libvirt("cleaning up after the domain", || active.domain.is_active()) {
+            thread::sleep(CLEAN_UP_POLL);
+        }
+        let _ = done.send(());
+    });
+    if is_done.recv_timeout(at_most).is_err() {
+        log!("warning: libvirt has not yet cleaned up after {name}, and may still change the owner of its images");
     }
 }
 

@@ -4,6 +4,7 @@ mod changes;
 mod left_images;
 mod new_vms;
 mod one_disk;
+mod owners;
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -27,6 +28,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a VM from a file keeps what libvirt chose, and a change with virsh", new_vms::keep_choices)
         .scene("networks and pools are ready before a start", new_vms::get_networks_and_pools)
         .scene("a copied definition does not start on the disk of a running VM", one_disk::copied_definition)
+        .scene("a VM starts elsewhere only when libvirt has cleaned up", owners::are_restored_before_the_next_start)
         .scene("a revert to a snapshot is no crash, and a renamed VM keeps its snapshots", changes::revert_and_rename)
         .scene("a migration right after a snapshot takes it along", changes::snapshot_and_migrate)
         .scene("libvirt keeps a running VM whose definition finds no room", changes::full_disk)
