@@ -358,6 +358,13 @@ rules! {
         /// A check that had begun before a VM got other disks raised an alarm if a former image was deleted.
         NewDisksAreChecked,
     }
+    // From release 0.6.
+    V0_6 {
+        /// After ten minutes, a VM started although a host that had never reported its VMs might be running it.
+        UnheardHostsHoldStarts,
+        /// By default, the success of a fence agent that is known to prove nothing was accepted as proof.
+        UnprovenAgentsAreRefused,
+    }
 }
 
 #[cfg(test)]

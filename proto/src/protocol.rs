@@ -43,15 +43,17 @@ impl Protocol {
     pub const V0_4: Self = Self(13);
     /// All that is new in the release 0.5.
     pub const V0_5: Self = Self(14);
+    /// All that is new in the release 0.6.
+    pub const V0_6: Self = Self(15);
     /// The newest one that this build knows.
-    pub const NEWEST: Self = Self::V0_5;
-    /// The newest one of each release: 0.1.0, 0.2.0, 0.3.0 and 0.4.0. A cluster can be upgraded from each of them.
-    pub const RELEASES: [Self; 4] = [Self::FIRST, Self::SERVICES, Self::V0_3, Self::V0_4];
+    pub const NEWEST: Self = Self::V0_6;
+    /// The newest one of each release: 0.1.0 to 0.5.0. A cluster can be upgraded from each of them.
+    pub const RELEASES: [Self; 5] = [Self::FIRST, Self::SERVICES, Self::V0_3, Self::V0_4, Self::V0_5];
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::RELEASES[Self::RELEASES.len() - 1];
     /// Only builds for tests know it.
     #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(15);
+    pub const NEXT: Self = Self(16);
 
     /// Whether members with this protocol can read all of a value.
     #[must_use]

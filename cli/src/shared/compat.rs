@@ -12,7 +12,7 @@ const VARIABLE: &str = "BELAY_COMPAT";
 /// silently get the answers that it has opted out of.
 pub(crate) fn wants_0_2() -> Result<bool, Failure> {
     match std::env::var_os(VARIABLE).unwrap_or_default().to_string_lossy().as_ref() {
-        "" | "0.3" | "0.3.0" | "0.4" | "0.4.0" | "0.5" | "0.5.0" => Ok(false),
+        "" | "0.3" | "0.3.0" | "0.4" | "0.4.0" | "0.5" | "0.5.0" | "0.6" | "0.6.0" => Ok(false),
         "0.2" | "0.2.0" => Ok(true),
         other => Err(Failure::new(
             2,
