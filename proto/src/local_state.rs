@@ -10,14 +10,14 @@ use crate::disk_claims::DiskClaims;
 use crate::disk_lock::FormerHosts;
 use crate::disks::KnownDisks;
 use crate::table::table;
-use crate::{Protocol, Since};
+use crate::{Protocol, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// What a host needs in order to start a VM with the disks and local state that it had when it last ran.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalState {
-    /// The VM ran last on this host. So libvirt there has its newest disks, TPM and snapshots.
+    /// The VM ran last on this host. So libvirt there may know of changes that the cluster has not heard of.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ran_here: bool,
     /// The guest's memory is on this host, and it has run nowhere else since, so it is resumed instead of booted.
@@ -91,6 +91,26 @@ pub struct LocalStateItem {
     /// always the newest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<String>,
+    /// When the file of a TPM or of UEFI variables last changed, by the clock of its host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<Timestamp>,
+}
+
+impl LocalStateItem {
+    /// A part with these files, on no shared storage and of no known age.
+    #[must_use]
+    pub fn new(files: Result<PackedFiles, String>) -> Self {
+        Self { files, storage: None, changed: None }
+    }
+
+    /// Whether a file on the VM's last host may replace this copy, if it last changed at that time.
+    ///
+    /// It usually has changes that the host could not report, or that an administrator has made. But a host can also go
+    /// back in time: a power cut loses unflushed writes, a restored system has old files, and a mount point can hide one.
+    #[must_use]
+    pub fn yields_to(&self, changed: Option<Timestamp>) -> bool {
+        self.changed.zip(changed).is_none_or(|(own, other)| own < other)
+    }
 }
 
 /// Files as text: packed by one agent, for another one to unpack. Cheap to clone. The state of a TPM is a secret, so
@@ -124,5 +144,5 @@ impl Since for PackedFiles {
 
 crate::since! {
     enum Part { LOCAL_STATE: Tpm, Variables, Snapshots, Checkpoints; }
-    struct LocalStateItem { LOCAL_STATE: files, storage; }
+    struct LocalStateItem { LOCAL_STATE: files, storage; V0_6: changed; }
 }

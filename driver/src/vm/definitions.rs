@@ -354,7 +354,7 @@ fn runs_here(assigned: &Assigned) -> bool {
 }
 
 /// Like [`runs_here`], but also while the VM is being stopped or migrated away.
-fn is_running_here(assigned: &Assigned) -> bool {
+pub(super) fn is_running_here(assigned: &Assigned) -> bool {
     assigned.mine && matches!(assigned.state, ServiceState::Started | ServiceState::Stopping | ServiceState::Migrating)
 }
 

@@ -86,7 +86,7 @@ impl LocalStateReports {
                     continue;
                 }
                 let (key, report) = ((name.clone(), *part), (assigned.epoch, carried.clone()));
-                if own.carried.get(part) == carried.as_ref() {
+                if content(own.carried.get(part)) == content(carried.as_ref()) {
                     self.reported.remove(&key);
                 } else if self.reported.get(&key) != Some(&report) {
                     self.reported.insert(key, report);
@@ -154,12 +154,20 @@ fn is_authoritative(
 ) -> bool {
     if part.precedes_start() {
         // A missing file must not erase the cluster's copy: libvirt may have deleted it, or not received it yet.
-        carried.is_some()
+        let Some(carried) = carried else { return false };
+        // What a running guest has is its state, whatever the clocks say.
+        super::definitions::is_running_here(assigned)
+            || own.carried.get(&part).is_none_or(|known| known.yields_to(carried.changed))
     } else {
         // The metadata is removed from libvirt for a migration, and a host that has just received the VM does not have
         // it yet. In both cases its absence does not mean that the snapshots were deleted.
         own.has_snapshots && !migrates(assigned)
     }
+}
+
+/// A part without its time. That changes at every start, when libvirt sets the owner of the file.
+fn content(item: Option<&LocalStateItem>) -> Option<LocalStateItem> {
+    item.map(|item| LocalStateItem { changed: None, ..item.clone() })
 }
 
 fn migrates(assigned: &Assigned) -> bool {
@@ -182,7 +190,7 @@ mod tests {
     }
 
     fn part(text: &str) -> LocalStateItem {
-        LocalStateItem { files: Ok(text.to_owned().into()), storage: None }
+        LocalStateItem::new(Ok(text.to_owned().into()))
     }
 
     fn assignments(epoch: u64, local_state: Option<AssignedLocalState>) -> Arc<Assignments> {
@@ -219,6 +227,24 @@ mod tests {
         assert_eq!(told(&mut reports), [(3, Part::Tpm, Some(part("two")))], "the report was too late for its epoch");
         reports.changed("web1", Part::Tpm, None);
         assert_eq!(told(&mut reports), [], "libvirt's file is gone, and the cluster's copy stays");
+    }
+
+    #[test]
+    fn the_last_host_of_a_stopped_vm_reports_only_a_file_that_is_newer_than_the_clusters() {
+        let at = |text, time| LocalStateItem { changed: Some(belay_proto::Timestamp(time)), ..part(text) };
+        let local_state = has(&[(Part::Tpm, at("known", 5))], true);
+        let stopped = Assigned::new(web1(), OwnershipEpoch(1), ServiceState::Disabled, false);
+        let services = [Assigned { local_state: local_state.clone(), ..stopped }].into_iter().collect();
+        let mut reports = LocalStateReports::new("vm");
+        reports.assign(Arc::new(Assignments { services, ..Assignments::default() }));
+        for (own, count) in [(at("restored", 4), 0), (at("unflushed", 5), 0), (at("known", 6), 0), (at("edited", 6), 1)]
+        {
+            reports.changed("web1", Part::Tpm, Some(own.clone()));
+            assert_eq!(told(&mut reports).len(), count, "{own:?}");
+        }
+        reports.assign(assignments(2, local_state));
+        reports.changed("web1", Part::Tpm, Some(at("after the clock was set back", 1)));
+        assert_eq!(told(&mut reports).len(), 1, "the guest runs");
     }
 
     #[test]

@@ -112,8 +112,7 @@ impl AllLocalState {
     /// Gives a VM the parts in its backup.
     pub(super) fn restore(&mut self, name: &ServiceName, saved: &SavedService) {
         // Set the older files first. `set` moves them back to `older` if the current ones are not in the backup.
-        let older =
-            saved.older.iter().map(|(part, files)| (*part, LocalStateItem { files: Ok(files.clone()), storage: None }));
+        let older = saved.older.iter().map(|(part, files)| (*part, LocalStateItem::new(Ok(files.clone()))));
         self.inherit(name, older.collect());
         self.inherit(name, saved.carried.clone());
     }
@@ -285,7 +284,7 @@ mod tests {
     fn what_would_exceed_the_limit_stays_on_its_host_until_there_is_room() {
         let mut all = AllLocalState::default();
         let [a, b] = ["a", "b"].map(|name| ServiceName::vm(name).unwrap());
-        let part = |size| Some(LocalStateItem { files: Ok("x".repeat(size).into()), storage: None });
+        let part = |size| Some(LocalStateItem::new(Ok("x".repeat(size).into())));
         let mut fits = |name: &ServiceName, size| {
             all.set(name, Part::Tpm, part(size), 10);
             all.of(name).values().all(|carried| carried.files.is_ok())

@@ -12,7 +12,7 @@ use belay_proto::local_state::{LocalState, LocalStateItem, Part};
 
 fn has_tpm(cluster: &mut Cluster, on: NodeId, files: Result<&str, &str>) {
     let files = files.map(|text| text.to_owned().into()).map_err(str::to_owned);
-    let (epoch, carried) = (cluster.record().epoch, Some(LocalStateItem { files, storage: None }));
+    let (epoch, carried) = (cluster.record().epoch, Some(LocalStateItem::new(files)));
     cluster.apply(on, EntryPayload::Carried { vm: a(), epoch, part: Part::Tpm, carried });
 }
 

@@ -8,7 +8,7 @@ use belay_proto::local_state::{LocalState, LocalStateItem, Part};
 use std::collections::BTreeMap;
 
 fn part(text: &str) -> LocalStateItem {
-    LocalStateItem { files: Ok(text.to_owned().into()), storage: None }
+    LocalStateItem::new(Ok(text.to_owned().into()))
 }
 
 fn reports(cluster: &mut Cluster, from: NodeId, part: Part, carried: Option<LocalStateItem>) {
@@ -102,7 +102,7 @@ fn a_checkpoint_that_is_reported_when_the_migration_has_begun_follows_the_vm() {
 #[test]
 fn what_cannot_follow_is_an_alarm_until_it_can() {
     let mut cluster = Cluster::new().started_on(ONE);
-    let too_large = LocalStateItem { files: Err("it is too large".to_owned()), storage: None };
+    let too_large = LocalStateItem::new(Err("it is too large".to_owned()));
     let alarm = "vm:a cannot start without node1, the only host that has its TPM's state: it is too large";
     reports(&mut cluster, ONE, Part::Tpm, Some(too_large.clone()));
     assert!(cluster.alarm_texts().contains(&alarm.to_owned()), "{:?}", cluster.alarm_texts());
@@ -115,7 +115,7 @@ fn the_cluster_keeps_its_copy_of_a_tpm_that_the_host_cannot_read_any_more() {
     let mut cluster = Cluster::new().started_on(ONE);
     reports(&mut cluster, ONE, Part::Tpm, Some(part("keys")));
     for why in ["its storage does not answer", "it cannot be read"] {
-        reports(&mut cluster, ONE, Part::Tpm, Some(LocalStateItem { files: Err(why.to_owned()), storage: None }));
+        reports(&mut cluster, ONE, Part::Tpm, Some(LocalStateItem::new(Err(why.to_owned()))));
     }
     cluster.ask(ServiceRequest::Relocate { service: a(), target: Some(TWO) });
     cluster.ends(ONE, WorkOutcome::Stopped);

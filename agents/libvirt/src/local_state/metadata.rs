@@ -59,7 +59,7 @@ impl LocalStateFiles {
     pub(crate) fn lists(&self, name: &str) -> BTreeMap<Part, LocalStateItem> {
         let list = |part| {
             let files = read_metadata(&self.folders, name, part).ok().filter(|files| !files.is_empty())?;
-            Some((part, LocalStateItem { files: pack(&files), storage: None }))
+            Some((part, LocalStateItem::new(pack(&files))))
         };
         [Part::Snapshots, Part::Checkpoints].into_iter().filter_map(list).collect()
     }

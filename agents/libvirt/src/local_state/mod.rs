@@ -39,7 +39,7 @@ use belay_system::lock;
 use disks::SeenDisks;
 use files::pack;
 use folders::{Change, Folders, create_folder};
-use reading::{Stamp, read, read_metadata};
+use reading::{Seen, Stamp, read, read_metadata};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
@@ -267,24 +267,25 @@ impl LocalStateFiles {
         }
         let at = location.clone();
         let read = self.paths.with_timeout(&location, move || read(&at, last.as_ref()));
-        let files = match read {
-            Some(Ok(Some((stamp, files)))) => {
+        let (files, changed) = match read {
+            Some(Ok(Some(Seen { stamp, changed, files }))) => {
                 known.read.insert(part, stamp);
-                files.and_then(|files| pack(&files))
+                (files.and_then(|files| pack(&files)), changed)
             }
             // The file is unchanged, or libvirt has deleted it together with the domain.
             Some(Ok(None)) => return,
             failed => {
                 // Forget the stamp, so that the next attempt reads the file even if it is unchanged.
                 known.read.remove(&part);
-                Err(match failed {
+                let why = match failed {
                     Some(Err(error)) => format!("{} cannot be read: {error}", location.display()),
                     _ => format!("the storage of {} does not answer", location.display()),
-                })
+                };
+                (Err(why), None)
             }
         };
         let storage = same_storage::shared_identity(&self.paths, &location);
-        self.report(name, known, part, Some(LocalStateItem { files, storage }));
+        self.report(name, known, part, Some(LocalStateItem { files, storage, changed }));
     }
 
     /// Tells the daemon the lists of snapshots and checkpoints, if they have changed.
@@ -316,7 +317,7 @@ impl LocalStateFiles {
             Ok(files) if files.is_empty() => None,
             files => Some(files.and_then(|files| pack(&files))),
         };
-        self.report(name, &mut known, part, carried.map(|files| LocalStateItem { files, storage: None }));
+        self.report(name, &mut known, part, carried.map(|files| LocalStateItem::new(files)));
     }
 
     fn report(&self, name: &str, known: &mut Known, part: Part, carried: Option<LocalStateItem>) {

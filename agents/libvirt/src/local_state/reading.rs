@@ -3,6 +3,7 @@
 use super::files::{Files, MAX_BYTES};
 use super::folders::{Folders, state_of_tpm};
 use super::links::open;
+use belay_proto::Timestamp;
 use belay_proto::local_state::Part;
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Read};
@@ -31,8 +32,20 @@ impl Stamp {
     }
 }
 
-/// The stamp of a file, with its content or the reason why it cannot be replicated.
-type Seen = (Stamp, Result<Files, String>);
+/// A file that has changed.
+pub(super) struct Seen {
+    pub(super) stamp: Stamp,
+    pub(super) changed: Option<Timestamp>,
+    /// Its content, or the reason why it cannot be replicated.
+    pub(super) files: Result<Files, String>,
+}
+
+/// When a file last changed. Unlike its modification time, that is recent for an old file that an administrator has put
+/// back. An empty file is what a power cut can leave of a new one, so it counts as older than any other.
+pub(super) fn changed(file: &Metadata) -> Option<Timestamp> {
+    let millis = file.ctime().checked_mul(1000)?.checked_add(file.ctime_nsec() / 1_000_000)?;
+    Some(Timestamp(if file.len() == 0 { 0 } else { u64::try_from(millis).ok()? }))
+}
 
 /// Reads the TPM state or the UEFI variables. Returns `None` if there is no file, or it has not changed since `last`.
 pub(super) fn read(location: &Path, last: Option<&Stamp>) -> io::Result<Option<Seen>> {
@@ -41,17 +54,18 @@ pub(super) fn read(location: &Path, last: Option<&Stamp>) -> io::Result<Option<S
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         file => file?,
     };
-    let stamp = Stamp::of(&file.metadata()?);
+    let metadata = file.metadata()?;
+    let (stamp, changed) = (Stamp::of(&metadata), changed(&metadata));
     let unchanged = |last: &Stamp| last.settled && Stamp { settled: true, ..stamp.clone() } == *last;
     if last.is_some_and(unchanged) {
         return Ok(None);
     }
     if stamp.size > MAX_BYTES as u64 {
         let why = format!("with {} bytes, it is too large to replicate to the other hosts", stamp.size);
-        return Ok(Some((stamp, Err(why))));
+        return Ok(Some(Seen { stamp, changed: None, files: Err(why) }));
     }
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    Ok(Some((stamp, Ok(Files::from([(name, content(file)?)])))))
+    Ok(Some(Seen { stamp, changed, files: Ok(Files::from([(name, content(file)?)])) }))
 }
 
 /// Reads a file, and enforces the size limit even if the file grows meanwhile.

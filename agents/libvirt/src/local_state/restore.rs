@@ -3,8 +3,8 @@
 //! libvirt uses whatever files it finds, and silently creates new ones if they are missing. A guest with a new TPM has
 //! lost the keys of its encrypted disks, so the start fails if the files cannot be restored.
 //!
-//! Existing files are kept if the domain last ran on this host, or if they are on the same shared storage as before,
-//! because they are then at least as new as the cluster's copy.
+//! An existing file is kept if it is on the same shared storage as before, or if the domain last ran on this host and
+//! the file has changed since the cluster got its copy.
 
 use super::LocalStateFiles;
 use super::files::unpack;
@@ -43,7 +43,13 @@ impl LocalStateFiles {
         let has_variables = domain.nvram.is_some() || cluster_copy.carried.contains_key(&Part::Variables);
         let variables = has_variables.then(|| (Part::Variables, self.folders.variables(domain)));
         for (part, location) in tpm.into_iter().chain(variables) {
-            let exists = || state_of_tpm(&location).is_ok_and(|file| file.is_some());
+            let own = || state_of_tpm(&location).ok().flatten();
+            let exists = || own().is_some();
+            let is_newer = |carried: &LocalStateItem| {
+                let own = own().and_then(|file| file.metadata().ok());
+                // The cluster's files are of no use if it could not get them.
+                own.is_some_and(|own| carried.files.is_err() || carried.yields_to(reading::changed(&own)))
+            };
             let is_on_same_storage = |carried: &LocalStateItem| {
                 carried
                     .storage
@@ -51,7 +57,7 @@ impl LocalStateFiles {
                     .is_some_and(|storage| same_storage::check(&self.paths, &location, storage).is_ok())
             };
             match (cluster_copy.carried.get(&part), &cluster_copy.ran_on) {
-                _ if cluster_copy.ran_here && exists() => {}
+                (Some(carried), _) if cluster_copy.ran_here && is_newer(carried) => {}
                 (Some(carried), _) if is_on_same_storage(carried) && exists() => {}
                 (Some(carried), from) => files_for(&location, carried, cluster_copy.older.get(&part))
                     .and_then(|files| self.write_part(domain, part, &location, files))
@@ -228,7 +234,7 @@ mod tests {
 
     fn carried(name: &str, content: &str) -> LocalStateItem {
         let files = pack(&Files::from([(name.to_owned(), content.as_bytes().to_vec())]));
-        LocalStateItem { files, storage: None }
+        LocalStateItem::new(files)
     }
 
     /// The domain ran on another host.
@@ -266,10 +272,23 @@ mod tests {
     }
 
     #[test]
+    fn the_last_host_gets_the_clusters_copy_if_its_own_file_is_older_or_empty() {
+        let host = Host::new();
+        for (own, age_of_copy, wanted) in [("restored", 0, "keys"), ("", 1, "keys"), ("newer", 1, "newer")] {
+            host.write(&tpm(), own);
+            let written = host.path(&tpm()).metadata().expect("a file").ctime().unsigned_abs() * 1000;
+            let mut had = LocalState { ran_here: true, ran_on: None, ..from_node1() };
+            let changed = belay_proto::Timestamp(written + 1000 - age_of_copy * 2000);
+            had.carried.values_mut().for_each(|carried| carried.changed = Some(changed));
+            assert_eq!((host.restore(&had), host.read(&tpm()).as_deref()), (Ok(()), Some(wanted)), "{own}");
+        }
+    }
+
+    #[test]
     fn a_domain_does_not_start_with_a_new_tpm_if_another_host_has_the_old_one() {
         let host = Host::new();
         let mut had = from_node1();
-        had.carried.insert(Part::Tpm, LocalStateItem { files: Err("it is too large".to_owned()), storage: None });
+        had.carried.insert(Part::Tpm, LocalStateItem::new(Err("it is too large".to_owned())));
         let refused = "its TPM's state cannot be copied to this host from node1: it is too large";
         assert_eq!(host.restore(&had), Err(refused.to_owned()));
         assert_eq!(host.read(&tpm()), None);
@@ -281,7 +300,7 @@ mod tests {
     #[ignore = "needs root"]
     fn a_domain_starts_with_an_older_tpm_only_if_an_administrator_accepts_that() {
         let (host, mut had) = (Host::new(), from_node1());
-        let unreadable = LocalStateItem { files: Err("it cannot be read".to_owned()), storage: None };
+        let unreadable = LocalStateItem::new(Err("it cannot be read".to_owned()));
         had.older.extend(had.carried.insert(Part::Tpm, unreadable).and_then(|old| Some((Part::Tpm, old.files.ok()?))));
         let consent = format!("swtpm/{UUID}.use-older");
         assert!(host.restore(&had).is_err_and(|why| why.ends_with(&consent)));

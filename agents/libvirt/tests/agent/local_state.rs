@@ -54,7 +54,7 @@ fn a_domain_has_the_same_tpm_on_the_next_host_and_never_a_new_one() {
     agent.call(stop("web1", 0, true)).expect("it stops");
 
     let mut agent = second.agent();
-    let cannot_follow = LocalStateItem { files: Err("it is too large".to_owned()), storage: None };
+    let cannot_follow = LocalStateItem::new(Err("it is too large".to_owned()));
     let fault =
         agent.call(start(with_tpm(&second), from_node1(Part::Tpm, cannot_follow))).expect_err("it is elsewhere");
     assert_eq!(fault.kind, FaultKind::Failed);
@@ -177,7 +177,7 @@ fn a_domain_with_a_snapshot_migrates_when_the_cluster_knows_the_snapshot() {
     };
     let refused = migrate(None).expect_err("libvirt refuses it");
     assert!(refused.message.contains("1 snapshots"), "{refused}");
-    let older = LocalStateItem { files: Err(String::new()), storage: None };
+    let older = LocalStateItem::new(Err(String::new()));
     let refused = migrate(Some(older)).expect_err("it would be lost");
     assert!(refused.message.contains("the cluster does not know yet"), "{refused}");
     assert_eq!(migrate(Some(snapshots.clone())), Ok(Answer::Migrated));

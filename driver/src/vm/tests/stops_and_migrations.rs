@@ -183,7 +183,7 @@ fn answers_with_unknown_call_ids_have_no_effect() {
 fn a_domain_migrates_without_the_list_of_snapshots_that_the_cluster_has() {
     let mut work = migration("web1", 1);
     if let WorkKind::Migrate { service, .. } = &mut work {
-        let snapshots = LocalStateItem { files: Ok("monday".to_owned().into()), storage: None };
+        let snapshots = LocalStateItem::new(Ok("monday".to_owned().into()));
         service.local_state.carried.insert(Part::Snapshots, snapshots);
     }
     let mut host = Host::new();

@@ -424,7 +424,7 @@ fn a_start_ordered_by_an_old_state_ends_on_the_host_that_already_runs_the_servic
 
 #[test]
 fn the_tpm_of_a_first_start_whose_host_was_lost_is_not_replaced_by_a_leftover() {
-    let tpm = |text: &str| LocalStateItem { files: Ok(text.to_owned().into()), storage: None };
+    let tpm = |text: &str| LocalStateItem::new(Ok(text.to_owned().into()));
     let reports = |state: &mut State, from: NodeId, text: &str| {
         let epoch = record(state).epoch;
         apply(state, from, EntryPayload::Carried { vm: a(), epoch, part: Part::Tpm, carried: Some(tpm(text)) });

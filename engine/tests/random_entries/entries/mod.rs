@@ -516,7 +516,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let part = [Part::Tpm, Part::Variables, Part::Snapshots, Part::Checkpoints][self.dice.below(4)];
         let files = if self.dice.once_in(4) { Err(self.text()) } else { Ok(self.text().into()) };
         let storage = if self.dice.once_in(4) { Some(self.text()) } else { None };
-        let carried = if self.dice.once_in(5) { None } else { Some(LocalStateItem { files, storage }) };
+        let carried = if self.dice.once_in(5) { None } else { Some(LocalStateItem { files, storage, changed: None }) };
         EntryPayload::Carried { vm, epoch, part, carried }
     }
 }

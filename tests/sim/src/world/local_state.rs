@@ -65,9 +65,7 @@ impl Sim {
 
     /// Reports local state to the daemon. Unlike other events of the agent, this one is never lost or reordered.
     fn tell_of(&mut self, host: NodeId, name: &str, part: Part) {
-        let carried = self
-            .kept(host, name, part)
-            .map(|number| LocalStateItem { files: Ok(number.to_string().into()), storage: None });
+        let carried = self.kept(host, name, part).map(|number| LocalStateItem::new(Ok(number.to_string().into())));
         let event = AgentEvent::Carried { name: name.to_owned(), part, carried };
         if let Some(agent) = self.agent_listens(host) {
             let said = VmExecutorEvent::Said { agent, what: NoticeKind::Event(event) };
