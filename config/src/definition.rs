@@ -14,6 +14,7 @@ mod disks;
 mod drives;
 mod exclusive;
 mod huge_pages;
+mod image;
 mod layout;
 mod media;
 mod migration;
@@ -43,11 +44,12 @@ pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, disk_changes, disk_element, known_disks, ready_block_jobs, with_file,
-    with_known_disks,
+    with_known_disks, with_known_disks_by_name,
 };
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
 pub use huge_pages::uses_memfd;
+pub use image::{Switch, disk_with_alias, with_switch};
 pub use layout::is_same_xml;
 pub use media::{temporary_media, with_drives_of};
 pub use migration::unmigratable;

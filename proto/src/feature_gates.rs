@@ -360,6 +360,9 @@ rules! {
     }
     // From release 0.6.
     V0_6 {
+        /// Disks were told apart by their names, so a disk that an edit had renamed missed a snapshot. No host reported
+        /// that libvirt had lost track of an image.
+        DisksAreTheirImages,
         /// After ten minutes, a VM started although a host that had never reported its VMs might be running it.
         UnheardHostsHoldStarts,
         /// By default, the success of a fence agent that is known to prove nothing was accepted as proof.

@@ -5,17 +5,28 @@
 //! original source (`was`) and its current one (`now`), and `with_known_disks` replays the differences.
 
 use super::chain::Chain;
+use super::image::{escaped, with_image_of};
 use super::{Disk, VmDefinition, attribute_of, child, children, disk, text_without, without_devices};
 use crate::edit::replaced;
 use crate::limits::parse_xml;
 use belay_proto::DefinitionText;
 use belay_proto::disks::{DiskFacts, KnownDisk};
+use roxmltree::Node;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// The children that `known_disks` leaves out of a disk. The engine calls that function, so members of all releases
 /// must agree on this list.
 const RUNTIME_CHILDREN: [&str; 3] = ["backingStore", "mirror", "alias"];
+
+impl Disk {
+    /// What the cluster knows about the image of this disk, under whichever name the domain had it.
+    #[must_use]
+    pub fn known_in<'a>(&self, known: &'a [KnownDisk]) -> Option<&'a KnownDisk> {
+        let source = self.source.as_ref()?.to_string();
+        known.iter().find(|known| known.now.as_ref() == Some(&source))
+    }
+}
 
 /// Compares the live XML of a domain (`running`) with the definition that it was started with.
 ///
@@ -89,9 +100,20 @@ pub fn disk_changes(before: &str, now: &str) -> Option<Vec<KnownDisk>> {
 
 /// The definition, updated to the disks that the domain last used. `None` if it has them already.
 ///
-/// If an administrator has changed a disk in the definition since the domain was started, that change wins.
+/// A disk is its image, so it follows a switch to another image even if an edit has renamed it, as a change of its bus
+/// does. If an administrator has given a disk another image since the domain was started, that change wins.
 #[must_use]
 pub fn with_known_disks(text: &str, known: &[KnownDisk]) -> Option<String> {
+    with_changes(text, known, true)
+}
+
+/// Like [`with_known_disks`], but a renamed disk keeps its image. The engine decides that way before protocol 15.
+#[must_use]
+pub fn with_known_disks_by_name(text: &str, known: &[KnownDisk]) -> Option<String> {
+    with_changes(text, known, false)
+}
+
+fn with_changes(text: &str, known: &[KnownDisk], follows_renamed: bool) -> Option<String> {
     if known.iter().all(|disk| disk.was == disk.now) {
         return None;
     }
@@ -101,18 +123,36 @@ pub fn with_known_disks(text: &str, known: &[KnownDisk]) -> Option<String> {
     let mut edits: Vec<(Range<usize>, String)> = Vec::new();
     for changed in known.iter().filter(|disk| disk.was != disk.now) {
         let named = children(devices, "disk").find(|node| disk(*node).target == changed.target);
-        if named.map(|node| source_name(&disk(node))) != changed.was {
+        let renamed = if named.map(|node| source_name(&disk(node))) == changed.was {
+            None
+        } else if follows_renamed && let Some(node) = renamed_disk(devices, changed, known) {
+            Some(node)
+        } else {
             continue;
-        }
-        let element = match (&changed.element, &changed.now, named) {
+        };
+        let node = renamed.or(named);
+        let element = match (&changed.element, &changed.now, node) {
+            (Some(element), _, Some(node)) if renamed.is_some() => with_image_of(text.get(node.range())?, element)?,
             (Some(element), ..) => element.to_string(),
             // An administrator chose another file for this disk.
             (None, Some(now), Some(node)) => with_file(text.get(node.range())?, now, changed.format.as_deref())?,
             _ => String::new(),
         };
-        edits.push((named.map_or(end..end, |node| node.range()), element));
+        edits.push((node.map_or(end..end, |node| node.range()), element));
     }
     (!edits.is_empty()).then(|| replaced(text, edits))
+}
+
+/// The writable disk that still has the image which `changed` has left, under another name.
+fn renamed_disk<'a, 'i>(devices: Node<'a, 'i>, changed: &KnownDisk, known: &[KnownDisk]) -> Option<Node<'a, 'i>> {
+    let (left, now) = changed.was.as_ref().zip(changed.now.as_ref())?;
+    // If the domain had the image under two names, or still has it, the other one is no renamed disk.
+    let is_shared =
+        |other: &KnownDisk| other.target != changed.target && [&other.was, &other.now].contains(&&changed.was);
+    if left.is_empty() || now.is_empty() || known.iter().any(is_shared) {
+        return None;
+    }
+    children(devices, "disk").find(|node| disk(*node).writable && source_name(&disk(*node)) == *left)
 }
 
 /// Whether two definitions are the same, apart from disks that were attached, detached or given another source. A
@@ -161,7 +201,7 @@ pub fn with_file(element: &str, file: &str, format: Option<&str>) -> Option<Stri
     let document = parse_xml(element).ok()?;
     let place = |tag, key: &str| Some(child(document.root_element(), tag)?.attribute_node(key)?.range_value());
     let (kind, file) = file.split_once(' ')?;
-    let file = file.replace('&', "&amp;").replace('<', "&lt;").replace('\'', "&#39;").replace('"', "&#34;");
+    let file = escaped(file);
     let source = child(document.root_element(), "source")?;
     let path = source.attribute_node("file").or_else(|| source.attribute_node("dev"))?;
     let key = if kind == "block" { "dev" } else { "file" };
@@ -244,6 +284,24 @@ mod tests {
         assert_eq!(with_known_disks(&edited, &known), None);
         assert_eq!(with_known_disks(&domain(&[]), &known), None, "the administrator has removed it");
         assert_eq!(with_known_disks("no XML", &known), None);
+    }
+
+    #[test]
+    fn a_renamed_disk_follows_its_image_and_keeps_its_own_settings() {
+        let own = domain(&[file("vda", "/a"), file("vdb", "/b")]);
+        let running = domain(&[file("vda", "/a.snap"), file("vdb", "/b.snap")]);
+        let known = known_disks(Some(&own), &[], &running, &BTreeMap::new()).unwrap();
+        let renamed = |names: [&str; 2], ending: &str| {
+            let first = file(names[0], &format!("/a{ending}")).replace("<driver ", "<driver cache='none' ");
+            domain(&[first, file(names[1], &format!("/b{ending}"))])
+        };
+        for names in [["sda", "sdb"], ["vdb", "vda"]] {
+            let raw = renamed(names, "").replace("qcow2", "raw");
+            assert_eq!(with_known_disks(&raw, &known), Some(renamed(names, ".snap")));
+            assert_eq!(with_known_disks_by_name(&raw, &known), None);
+        }
+        let read_only = file("sda", "/a").replace("<target", "<readonly/><target");
+        assert_eq!(with_known_disks(&domain(&[read_only]), &known), None, "a look at the old image");
     }
 
     #[test]

@@ -306,7 +306,7 @@ impl Definitions {
             Ok(Answer::Defined) => {
                 self.refused.remove(&name);
                 if let Some(Write { version, text, is_read_back: false }) = self.writes.remove(&name) {
-                    self.baselines.insert(name.clone(), Baseline { version, given: text, rendered: None });
+                    self.baselines.insert(name.clone(), Baseline::new(version, text, None));
                     self.forget_edits(&name);
                 }
                 self.due.insert(name);

@@ -361,7 +361,7 @@ impl DefinitionEditor<'_> {
         let runs_with_it = !self.context.has(FeatureGate::NewDefinitionsAreNotRunning)
             && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
-        record.compare_set_aside(former.as_ref());
+        record.compare_set_aside(self.context.protocol, former.as_ref());
         if self.context.has(FeatureGate::LeftImagesHoldStarts) {
             record.note_missed_version(former.as_ref());
         }

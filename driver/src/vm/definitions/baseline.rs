@@ -22,9 +22,16 @@ pub(super) struct Baseline {
     pub(super) given: DefinitionText,
     /// `None` until it has been read back.
     pub(super) rendered: Option<DefinitionText>,
+    /// `rendered` names an image that the running domain has left. libvirt normally changes its definition then, but not
+    /// if an edit has renamed the disk, or if libvirt dies at that moment.
+    pub(super) has_left_image: bool,
 }
 
 impl Baseline {
+    pub(super) fn new(version: u64, given: DefinitionText, rendered: Option<DefinitionText>) -> Self {
+        Self { version, given, rendered, has_left_image: false }
+    }
+
     /// A definition that is no edit, but that libvirt must not keep either.
     pub(super) fn outdated(rendered: DefinitionText) -> Self {
         Self { rendered: Some(rendered), ..Self::default() }
@@ -32,13 +39,15 @@ impl Baseline {
 
     fn active(stored: &AssignedDefinition, rendered: &DefinitionText) -> Self {
         let given = stored.text.clone().unwrap_or_default();
-        Self { version: stored.version, given, rendered: Some(rendered.clone()) }
+        Self::new(stored.version, given, Some(rendered.clone()))
     }
 
     fn follow(&mut self, disks: &[KnownDisk]) {
         if let Some(newer) = with_known_disks(&self.given, disks) {
             self.given = newer.into();
         }
+        let switches = Vec::from_iter(disks.iter().filter(|disk| disk.was.is_some() && disk.now.is_some()).cloned());
+        self.has_left_image |= self.rendered.as_ref().is_some_and(|text| with_known_disks(text, &switches).is_some());
     }
 }
 
@@ -86,7 +95,7 @@ impl Definitions {
     pub(super) fn note_edit(&mut self, vm: &ServiceName, text: &DefinitionText, persistent: &DefinitionText) {
         let edits = &mut self.candidates.entry(vm.clone()).or_default().edits;
         edits.retain(|edit| edit.given != *text);
-        remember(edits, Baseline { version: 0, given: text.clone(), rendered: Some(persistent.clone()) });
+        remember(edits, Baseline::new(0, text.clone(), Some(persistent.clone())));
     }
 
     /// Forgets the reported edits, because libvirt no longer has them.
@@ -94,8 +103,8 @@ impl Definitions {
         self.candidates.get_mut(vm).into_iter().for_each(|candidates| candidates.edits.clear());
     }
 
-    /// Notes a report of changed disks. The version that the cluster makes of it needs no `Define`: libvirt updates its
-    /// own definition, and a `Define` during a snapshot could crash it.
+    /// Notes a report of changed disks. The version that the cluster makes of it needs no `Define` if libvirt
+    /// updates its own definition, and a `Define` during a snapshot could crash it.
     pub(super) fn note_disks(&mut self, vm: &ServiceName, disks: &[KnownDisk]) {
         self.baselines.get_mut(vm).into_iter().for_each(|baseline| baseline.follow(disks));
         let Some(Candidates { edits, .. }) = self.candidates.get_mut(vm) else { return };

@@ -132,7 +132,7 @@ impl Definitions {
             record.unchanged = None;
             let write = self.writes.get_mut(&vm)?;
             write.is_read_back = true;
-            let baseline = Baseline { version: write.version, given: write.text.clone(), rendered: Some(now.clone()) };
+            let baseline = Baseline::new(write.version, write.text.clone(), Some(now.clone()));
             self.baselines.insert(vm.clone(), baseline)?.rendered?
         };
         let is_known =

@@ -83,7 +83,8 @@ impl Definitions {
         let (Some(text), true) = (&stored.text, stored.define || domain.persistent.is_some()) else {
             return Next::Nothing;
         };
-        let is_active = |it: &Baseline| it.version == stored.version && it.rendered == domain.persistent;
+        let is_active =
+            |it: &Baseline| it.version == stored.version && it.rendered == domain.persistent && !it.has_left_image;
         // A `Define` also switches autostart off.
         if self.baselines.get(name).is_some_and(is_active) && !domain.autostart {
             return Next::Nothing;

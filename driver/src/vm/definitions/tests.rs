@@ -452,7 +452,7 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
         host.settled = false;
         host.look();
         host.settled = true;
-        let baseline = Baseline { version: 1, given: with(""), rendered: Some(mac(by_belay)) };
+        let baseline = Baseline::new(1, with(""), Some(mac(by_belay)));
         host.definitions.baselines.insert(host.assigned.service.clone(), baseline);
         (host.libvirt.running, host.libvirt.persistent) = (Some(mac(1)), Some(mac(now)));
         let Some(Next::Report(EntryPayload::Choices { choices, .. })) = host.look() else { panic!("no choices") };

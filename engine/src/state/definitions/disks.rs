@@ -6,12 +6,12 @@
 use super::DefinitionEditor;
 use crate::life::Phase;
 use crate::state::journal::Cause;
-use belay_config::definition::{with_file, with_known_disks};
+use belay_config::definition::{with_file, with_known_disks, with_known_disks_by_name};
 use belay_proto::backup::SavedService;
 use belay_proto::disks::{DiskFacts, KnownDisk, KnownDisks};
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, NodeId, RequestId, ServiceName};
+use belay_proto::{Code, DefinitionText, FeatureGate, NodeId, Protocol, RequestId, ServiceName};
 use std::collections::BTreeSet;
 
 impl DefinitionEditor<'_> {
@@ -45,10 +45,11 @@ impl DefinitionEditor<'_> {
     /// Stores a VM's disks and updates its definition to match. Returns whether anything changed.
     fn take_disks(&mut self, by: &str, vm: &ServiceName, disks: &KnownDisks) -> bool {
         self.update_changes(vm, disks);
+        let protocol = self.context.protocol;
         let record = self.definitions.records.entry(vm.clone()).or_default();
         // A definition in a file cannot be updated, so keep the changes, for each start to apply to its text.
         let known = if record.text.is_some() { named(disks) } else { disks.clone() };
-        let text = record.text.as_ref().and_then(|text| up_to_date(text, disks));
+        let text = record.text.as_ref().and_then(|text| up_to_date(protocol, text, disks));
         if text.is_none() && record.disks == known {
             return false;
         }
@@ -64,8 +65,8 @@ impl DefinitionEditor<'_> {
             (record.text, record.version) = (text, record.version + 1);
             (record.by, record.since, record.set) = (by.to_owned(), self.context.time, self.context.index);
             self.definitions.changed = self.context.index;
-            record.compare_set_aside(None);
-            self.services.disks_changed(vm, |text| up_to_date(text, disks));
+            record.compare_set_aside(protocol, None);
+            self.services.disks_changed(vm, |text| up_to_date(protocol, text, disks));
         }
         self.services.refresh_on_hosts(vm);
         true
@@ -117,7 +118,9 @@ impl DefinitionEditor<'_> {
             known.iter().map(|disk| if disk.target == target { chosen.clone() } else { disk.clone() }).collect();
         let disks = KnownDisks::from(disks);
         let text = self.definitions.text(vm);
-        if present.now != chosen.now && text.is_some_and(|text| with_known_disks(text, &disks).is_none()) {
+        if present.now != chosen.now
+            && text.is_some_and(|text| up_to_date(self.context.protocol, text, &disks).is_none())
+        {
             let name = word(vm.name());
             let reason =
                 format!("its definition names no file and format for {target}: change it with belay vm edit {name}");
@@ -136,8 +139,10 @@ fn storage(disks: &KnownDisks) -> BTreeSet<&String> {
     disks.iter().filter_map(|disk| disk.facts.storage.as_ref()).collect()
 }
 
-pub(super) fn up_to_date(text: &DefinitionText, disks: &KnownDisks) -> Option<DefinitionText> {
-    with_known_disks(text, disks).map(DefinitionText::from)
+pub(super) fn up_to_date(protocol: Protocol, text: &DefinitionText, disks: &KnownDisks) -> Option<DefinitionText> {
+    let update =
+        if protocol.has(FeatureGate::DisksAreTheirImages) { with_known_disks } else { with_known_disks_by_name };
+    update(text, disks).map(DefinitionText::from)
 }
 
 /// The disks as they are stored once the definition has been updated, with no changes left to apply.

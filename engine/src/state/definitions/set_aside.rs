@@ -14,7 +14,7 @@ use belay_config::definition::{VmDefinition, known_disks, replaced_image};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName};
+use belay_proto::{DefinitionText, FeatureGate, NodeId, Protocol, ServiceName};
 use std::collections::BTreeMap;
 
 /// How many lost changes are kept per VM. A limit is needed because a script may change a VM after every start.
@@ -29,12 +29,12 @@ impl Definition {
 
     /// Updates the lost changes after a new definition has replaced `former`: drops any that it equals, and applies its
     /// disk changes to the rest.
-    pub(super) fn compare_set_aside(&mut self, former: Option<&DefinitionText>) {
+    pub(super) fn compare_set_aside(&mut self, protocol: Protocol, former: Option<&DefinitionText>) {
         let Some(text) = &self.text else { return };
         self.set_aside.retain(|(_, found)| found.text != *text);
         for (_, found) in &mut self.set_aside {
             if let Some(disks) = former.and_then(|former| known_disks(Some(former), &[], text, &BTreeMap::new())) {
-                found.follow(&disks.into());
+                found.follow(protocol, &disks.into());
             }
             found.differences = differences(text, &found.text);
         }
@@ -50,8 +50,8 @@ impl FoundDefinition {
         self.text == other.text || on_other_host && lines(self) == lines(other) && devices(self) == devices(other)
     }
 
-    fn follow(&mut self, disks: &KnownDisks) {
-        if let Some(newer) = up_to_date(&self.text, disks) {
+    fn follow(&mut self, protocol: Protocol, disks: &KnownDisks) {
+        if let Some(newer) = up_to_date(protocol, &self.text, disks) {
             self.text = newer;
         }
     }
@@ -117,18 +117,19 @@ impl DefinitionEditor<'_> {
         if !self.context.has(FeatureGate::VmsComeBackAsTheyWere) {
             return;
         }
+        let protocol = self.context.protocol;
         let ran_on = self.services.get(vm).and_then(|service| service.host_history.ran_on);
         let Some(record) = self.definitions.records.get_mut(vm) else { return };
         // If someone has started the VM with libvirt, from the image that an edit names, a revert would lose its writes.
-        let before_edits = record.before_edits.take().map(|text| up_to_date(&text, disks).unwrap_or(text));
+        let before_edits = record.before_edits.take().map(|text| up_to_date(protocol, &text, disks).unwrap_or(text));
         record.before_edits = before_edits.filter(|text| replaced_image(record.text.as_deref(), disks, text).is_none());
         for (_, found) in &mut record.set_aside {
-            found.follow(disks);
+            found.follow(protocol, disks);
             self.services.refresh_on_hosts(vm);
         }
         let mut elsewhere = Vec::new();
         for (host, found) in record.found.iter_mut().filter(|(_, found)| !found.reverted && !found.is_temporary) {
-            let Some(newer) = up_to_date(&found.text, disks) else { continue };
+            let Some(newer) = up_to_date(protocol, &found.text, disks) else { continue };
             if ran_on == Some(*host) {
                 found.text = newer;
             } else {

@@ -90,6 +90,36 @@ pub(super) fn moved_disk(cluster: &Cluster) -> Result<()> {
     vm.remove(second)
 }
 
+/// libvirt matches disks by their names, so it leaves the old image in a definition that has renamed the disk.
+pub(super) fn changed_bus(cluster: &Cluster) -> Result<()> {
+    let ([first, second, _], vm) = (hosts(cluster)?, Vm::hand_written(cluster, "bus1", 21)?);
+    vm.add(first, "")?;
+    expect::crashes(&["bus1"]);
+    // The edit is adopted before the first snapshot, and after the second one.
+    for (name, bus, is_adopted_first) in [("hda", "ide", true), ("vda", "virtio", false)] {
+        let host = vm.serves()?;
+        let edit = format!(r#"/<target dev=.[hv]da/{{s/dev=.*/dev="{name}" bus="{bus}"\/>/;n;d}}"#);
+        // The guest never flushes, and an IDE disk has a write cache.
+        let cache = r#"/<driver /s|.qcow2./>|"qcow2" cache="writethrough"/>|"#;
+        host.must(&format!("virsh dumpxml bus1 --inactive | sed '{cache};{edit}' | virsh define /dev/stdin"))?;
+        shows(second, "belay status", "belay vm adopt bus1")?;
+        if is_adopted_first {
+            second.must("belay vm adopt bus1")?;
+        }
+        host.must(&format!("virsh snapshot-create-as bus1 {bus} --disk-only --no-metadata"))?;
+        cluster.lab.wait_for_writes("bus1", PATIENCE)?;
+        shows(second, "belay events", &format!("is file /srv/vm/bus1.{bus} instead of"))?;
+        if !is_adopted_first {
+            second.must("belay vm adopt bus1")?;
+        }
+        let overlay = format!("{name} /srv/vm/bus1.{bus}");
+        let host = vm.boots_after_command(host, "kill -KILL $(cat /run/libvirt/qemu/bus1.pid)")?;
+        cluster.check_guests()?;
+        shows(host, "virsh domblklist bus1", &overlay)?;
+    }
+    vm.remove(second)
+}
+
 pub(super) fn newer_version(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "both1", 11)?);
     vm.add(first, "")?;

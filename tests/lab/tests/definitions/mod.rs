@@ -33,6 +33,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a migration right after a snapshot takes it along", changes::snapshot_and_migrate)
         .scene("libvirt keeps a running VM whose definition finds no room", changes::full_disk)
         .scene("a disk that was moved with virsh edit holds starts, but no recovery", left_images::moved_disk)
+        .scene("a disk whose bus was changed follows its snapshot", left_images::changed_bus)
         .scene("adopting a change does not undo a newer version", left_images::newer_version)
         .scene("a failover does not boot an image that was left on a cut-off host", left_images::commit_while_cut_off)
         .scene("a change with virsh survives restarts and a failover", changes::survive)

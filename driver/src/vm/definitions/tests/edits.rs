@@ -57,6 +57,15 @@ impl Host {
 }
 
 #[test]
+fn libvirt_gets_the_new_image_if_its_definition_has_missed_a_snapshot() {
+    let mut host = adopting_with_disk();
+    host.libvirt.running = Some(with_disks(1, &["/a.snap"]));
+    host.reports_disks();
+    assert_eq!(host.does(), ["defines 1"]);
+    assert_eq!(host.does(), [""; 0]);
+}
+
+#[test]
 fn a_return_to_an_earlier_edit_is_written_to_libvirt() {
     let mut host = adopting();
     for memory in [2, 3] {
