@@ -281,6 +281,9 @@ pub struct DomainDefinition {
     /// What the definition of the running domain does not say of its disks, by their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub disks: BTreeMap<String, DiskFacts>,
+    /// Whether QEMU writes to an image that libvirt does not name. `running` and `disks` have QEMU's images.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unknown_image: bool,
     /// The disks that the running domain uses; none if it does not run, or if its storage does not answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<DiskClaims>,

@@ -87,7 +87,7 @@ impl fmt::Display for ForeignJob {
 }
 
 table! {
-    /// A part of a running domain for which libvirt or QEMU refuses to migrate it.
+    /// Why a running domain cannot migrate.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "snake_case")]
     pub enum Unmigratable {
@@ -107,6 +107,8 @@ table! {
         SharedDirectory => "it shares a directory with its host, which needs virtiofs with a recent libvirt and virtiofsd",
         /// A vGPU, or another mediated or vDPA device.
         MediatedDevice => "it has a mediated or vDPA device, whose driver must support migration",
+        /// QEMU writes to another image than libvirt names. libvirt would migrate the domain, to the outdated image.
+        UnknownImage => "libvirt has lost track of its disk image, which a restart of the VM corrects",
     }
     /// The reason, as a clause about the VM.
     pub fn describe(self) -> &'static str;
@@ -187,6 +189,7 @@ crate::since! {
     enum Unmigratable {
         V0_4: HostDevice, InvariantTsc, SharedMemory, TransientDisk, EncryptedMemory, HypervPassthrough,
             SharedDirectory, MediatedDevice;
+        V0_6: UnknownImage;
     }
     struct MigrationLink { V0_4: mbit, carries_corosync; }
     enum ForeignJob { V0_4: Backup, Dump, Snapshot, BlockJob, Other; }

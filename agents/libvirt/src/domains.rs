@@ -166,7 +166,7 @@ impl Domains {
         let mut inner = lock(&self.inner);
         for pid in pids {
             inner.processes.remove(pid);
-            inner.registry.suspect_revert(*pid, |name| self.emulators.may_revert(name));
+            inner.registry.suspect_revert(*pid, |name| self.emulators.has_snapshot_job(name));
             let events = inner.registry.process_died(*pid, |name| self.emulators.has_ceased_to_run(name), now);
             self.send_events(&mut inner, events);
         }

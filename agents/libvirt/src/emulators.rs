@@ -98,9 +98,9 @@ impl Emulators {
         })
     }
 
-    /// Whether libvirt has a job on this domain that could be a snapshot revert. The name of that job depends on
-    /// libvirt's version.
-    pub(crate) fn may_revert(&self, name: &str) -> bool {
+    /// Whether libvirt has a job on this domain that could be taking a snapshot or reverting to one. The name of the
+    /// job for a revert depends on libvirt's version.
+    pub(crate) fn has_snapshot_job(&self, name: &str) -> bool {
         let status = self.status(name).unwrap_or_default();
         let jobs = status.split("<domain ").next().unwrap_or_default();
         jobs.contains("async='start'") || jobs.contains("async='snapshot'")

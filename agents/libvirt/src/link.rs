@@ -26,7 +26,7 @@ use std::fs::{self, File};
 use std::ops::Deref;
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 use virt::connect::Connect;
@@ -64,6 +64,18 @@ pub(crate) struct Connection {
 pub(crate) struct CallConnection {
     shared: Arc<Connection>,
     own: Option<Connection>,
+}
+
+impl CallConnection {
+    /// Stands for the run of libvirt that this call talks to.
+    pub(crate) fn identity(&self) -> Weak<Connection> {
+        Arc::downgrade(&self.shared)
+    }
+
+    /// Whether the agent has been connected to libvirt ever since an earlier call took that identity.
+    pub(crate) fn continues(&self, identity: &Weak<Connection>) -> bool {
+        self.identity().ptr_eq(identity)
+    }
 }
 
 impl Deref for CallConnection {

@@ -39,6 +39,7 @@ mod lookup;
 mod migration_deadline;
 mod native;
 mod network_disks;
+mod open_images;
 mod output;
 mod paths;
 mod qcow2;
@@ -143,6 +144,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
     });
     let is_system = options.uri.starts_with("qemu:///system");
     let lister = DomainLister::default();
+    let note_writer = NoteWriter::start(domains.emulators.clone());
     let context = Arc::new(Context {
         domains,
         link,
@@ -155,7 +157,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
         paths,
         claim_paths: StorageProber::default(),
         note_paths: StorageProber::default(),
-        note_writer: NoteWriter::start(),
+        note_writer,
+        checked_images: Default::default(),
         image_locks: Default::default(),
         silent_storage: Default::default(),
     });

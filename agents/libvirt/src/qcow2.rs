@@ -3,6 +3,8 @@
 //! The agent does not use `qemu-img` for this, because on hung storage that process could block in the kernel, where it
 //! cannot be killed.
 
+use crate::direct_read::read_block;
+use crate::paths::StorageProber;
 use std::path::{Path, PathBuf};
 
 /// The longest backing chain that libvirt accepts.
@@ -55,6 +57,17 @@ pub(crate) fn header(block: &[u8]) -> Option<Header> {
         offset += 8 + usize::try_from(length).ok()?.next_multiple_of(8);
     }
     Some(found)
+}
+
+/// Whether `base` is the backing file of `image`. This reads `image`, so it blocks if that storage hangs.
+pub(crate) fn is_based_on(paths: &StorageProber, image: &Path, base: &Path) -> bool {
+    let next = || {
+        let next = header(&read_block(image).ok()?)?.backing_path(image)?;
+        let owned_path = next.clone();
+        // The backing file can be on other storage, which may hang.
+        paths.with_timeout(&next, move || owned_path.canonicalize().ok())?
+    };
+    next().is_some_and(|next| base.canonicalize().is_ok_and(|base| base == next))
 }
 
 /// Whether the name of a backing file is a URL or a `json:` description rather than a plain path.

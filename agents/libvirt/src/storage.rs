@@ -268,6 +268,12 @@ fn failure_of_all(disks: &[Disk], read: impl Fn(&Path) -> io::Result<Vec<u8>>) -
     first
 }
 
+/// The paths of the files and block devices that a process has open for writing.
+pub(crate) fn written_files(pid: u32) -> Vec<PathBuf> {
+    let written = disks(pid, None).unwrap_or_default().into_iter().filter(|disk| disk.is_written);
+    written.filter_map(|disk| fs::read_link(disk.file).ok()).collect()
+}
+
 /// The files and block devices that a process has open. Reads only `/proc` and `/sys`, since the files may hang.
 fn disks(pid: u32, drives: Option<&[Drive]>) -> io::Result<Vec<Disk>> {
     let process = Path::new("/proc").join(pid.to_string());

@@ -101,6 +101,12 @@ impl Drive {
         drives
     }
 
+    /// The path of the image, if it is a file or a block device.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        if let Location::Path(path) = &self.location { Some(path) } else { None }
+    }
+
     /// The image, if it is on the network.
     #[must_use]
     pub fn network_disk(&self) -> Option<NetworkDisk> {

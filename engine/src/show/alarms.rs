@@ -96,6 +96,7 @@ impl State {
             alarms.extend(dead_frozen_alarm(self, name, record, now));
             alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(super::disk_locks::alarm(overview, name, record, now));
+            alarms.extend(vms::unknown_image_alarm(context, name, record));
             alarms.extend(vms::job_alarm(overview, name, record, now));
             alarms.extend(failure_alarm(self, name, record, now));
         }

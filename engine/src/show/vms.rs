@@ -2,13 +2,15 @@
 
 use crate::life::Phase;
 use crate::overview::Overview;
+use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
 use crate::state::local_state::{AllLocalState, why_not_replicated};
 use crate::state::services::guest_pause::GuestPause;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::LibvirtEdits;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::text::{clean, word};
+use belay_proto::migration::Unmigratable;
+use belay_proto::text::{clean, command, word};
 use belay_proto::{ServiceName, Timestamp};
 
 /// VMs that run under another name.
@@ -148,4 +150,17 @@ pub(super) fn job_alarm(
     let text =
         format!("{vm} has to leave {host}, and has waited for its {} for over an hour; Belay keeps retrying", wait.job);
     Some(AlarmKind::MigrationWaits.alarm(text).on([host]).of([vm]))
+}
+
+/// The alarm for a VM whose QEMU writes to another image than libvirt names.
+pub(super) fn unknown_image_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord) -> Option<Alarm> {
+    let (Phase::Started { owner }, Some(Unmigratable::UnknownImage)) = (&record.phase, record.unmigratable) else {
+        return None;
+    };
+    let (host, restart) = (context.node_name(*owner), command(&["belay", "restart", name.name()]));
+    let text = format!(
+        "libvirt on {host} has lost track of a disk image of {name}, so the VM cannot migrate, and a backup may copy an \
+         outdated image. Belay knows the right one; when the guest can reboot, run: {restart}"
+    );
+    Some(AlarmKind::ImageUnknownToLibvirt.alarm(text).on([host]).of([name]))
 }

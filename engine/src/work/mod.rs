@@ -258,6 +258,8 @@ pub struct AssignedDefinition {
 pub struct AssignedMobility {
     /// Whether the hosts have different CPUs, and the cluster does not know the model of this guest.
     pub wants_cpu_model: bool,
+    /// Whether the cluster can record that libvirt has lost track of an image.
+    pub takes_unknown_image: bool,
     /// What prevents its migration.
     pub unmigratable: Option<belay_proto::migration::Unmigratable>,
 }

@@ -48,7 +48,8 @@ pub(super) fn assigned_definition(
         mobility: (context.has(FeatureGate::HardwareCounts) && service.phase.owner() == Some(me)).then(|| {
             let has_model = service.guest_cpu.as_ref().is_some_and(GuestCpu::is_model);
             let wants_cpu_model = !has_model && state.overview().membership.cpus_differ();
-            AssignedMobility { wants_cpu_model, unmigratable: service.unmigratable }
+            let takes_unknown_image = context.has(FeatureGate::DisksAreTheirImages);
+            AssignedMobility { wants_cpu_model, takes_unknown_image, unmigratable: service.unmigratable }
         }),
         found: found.map(|found| found.text.clone()),
         reverted: found.is_some_and(|found| found.reverted),

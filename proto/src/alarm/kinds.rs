@@ -245,6 +245,10 @@ Vm {
          UEFI variables, the VM can start only on that host, so it cannot fail over until you [put them on shared \
          storage](reference/disks.md#tpm-and-uefi-variables). If it is the list of snapshots, the VM loses that list when it starts \
          without that host."
+    ImageUnknownToLibvirt "image-unknown-to-libvirt" "libvirt has lost track of a VM's disk image" ["belay restart SERVICE"]
+        "libvirt ended during a snapshot or a pivot, and names an image that the guest no longer writes to. Belay [follows the image \
+         that QEMU uses](reference/disks.md#libvirt-has-lost-track-of-an-image), so a restart or a failover loses nothing. Until \
+         you restart the VM, it cannot migrate, and backups through libvirt may copy the outdated image."
     SnapshotsRefused "snapshots-refused" "libvirt has rejected a VM's snapshot metadata" []
         "Belay could not register the VM's snapshots and checkpoints with libvirt on its current host. The alarm gives libvirt's \
          reason. The VM keeps running, but incremental backups do not work."

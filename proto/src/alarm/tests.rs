@@ -49,7 +49,8 @@ const NAMES: &str = "
     frozen-guest-stands-still frozen-vm-has-copy guest-disk-failed guest-disk-full guest-got-disk-error guest-hangs
     guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-handed-over host-hardware
     host-has-first-release host-is-older host-left-out host-lost-state host-missing host-network host-not-fenced
-    host-not-unfenced host-stays-off host-unprotected host-unstable hypervisor-silent lock-manager-failed
+    host-not-unfenced host-stays-off host-unprotected host-unstable hypervisor-silent image-unknown-to-libvirt
+    lock-manager-failed
     lock-manager-problem many-vms-unprotected migration-broken migration-waits no-fence-method no-quorum patch-paused
     program-unmanaged qemu-hangs
     removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited

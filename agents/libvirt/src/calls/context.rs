@@ -10,11 +10,11 @@ use crate::link::{CallConnection, Connection, ConnectionManager};
 use crate::lister::DomainLister;
 use crate::native;
 use crate::paths::StorageProber;
-use belay_config::definition::SignsOfLife;
+use belay_config::definition::{SignsOfLife, Switch};
 use belay_proto::agent::{DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Instant, SystemTime};
 use virt::connect::Connect;
 use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
@@ -40,9 +40,20 @@ pub(crate) struct Context {
     /// able to mark a directory as hung in `paths`.
     pub(crate) note_paths: StorageProber,
     pub(crate) note_writer: NoteWriter,
+    /// The last comparison of QEMU's images with libvirt's, by domain. It is kept after the domain has ended.
+    pub(crate) checked_images: Mutex<BTreeMap<String, CheckedImages>>,
     pub(crate) image_locks: ImageLocks,
     /// When a check of each network storage last timed out.
     pub(crate) silent_storage: Mutex<BTreeMap<String, Instant>>,
+}
+
+/// What `switches` has found, and under which conditions.
+#[derive(Clone)]
+pub(crate) struct CheckedImages {
+    pub(super) pid: u32,
+    pub(super) status_written: Option<SystemTime>,
+    pub(super) connection: Weak<Connection>,
+    pub(super) switches: Vec<Switch>,
 }
 
 /// The bandwidth limits of a migration, in MiB/s.

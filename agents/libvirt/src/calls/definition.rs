@@ -2,10 +2,10 @@
 
 use super::context::Context;
 use super::faults::{failed, refused, unless_missing};
-use super::{claims, disks, restore_metadata};
+use super::{claims, disks, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
 use crate::native;
-use belay_config::definition::{VmDefinition, portable, portable_running};
+use belay_config::definition::{VmDefinition, portable, portable_running, with_switch};
 use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -15,7 +15,8 @@ use virt::domain::Domain;
 use virt::error::{Error, ErrorNumber};
 
 /// Reads a domain's definitions and, if it is running, the facts about its disks and the disk claims that it needs. The
-/// answer is an empty `DomainDefinition` if libvirt does not have the domain.
+/// running domain has the images that QEMU uses, whatever libvirt says. The answer is an empty `DomainDefinition` if
+/// libvirt does not have the domain.
 pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> Result<Answer, Fault> {
     if context.domains.local_state.as_ref().is_some_and(|local_state| local_state.note_if_arriving(name)) {
         // During an incoming migration, some versions of libvirt block these queries until it has finished.
@@ -34,15 +35,19 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
         let definition = definition(&domain)?;
         // Only the XML without flags includes block jobs.
         let live = definition.running.is_some().then(|| domain.xml_desc(0)).transpose()?;
-        if let Some(live) = &live {
-            context.note_writer.observe(session.connection.connect(), live);
-        }
         Ok((definition, live))
     };
     // A transient domain that has stopped meanwhile no longer exists in libvirt.
     let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
-    if let Some(live) = live {
+    if let Some(mut live) = live {
+        for switch in switches::find(&session, name, &domain, &live)? {
+            live = with_switch(&live, &switch).unwrap_or(live);
+            definition.running = definition.running.map(|xml| with_switch(&xml, &switch).map_or(xml, Into::into));
+            definition.has_unknown_image = true;
+        }
+        let observe = || context.note_writer.observe(session.connection.connect(), &live);
+        open_call.in_libvirt("looking its disks up", observe)?;
         definition.disks = disks::facts(&context.paths, &live);
         definition.claims = claims::of_running(&session, &live);
         definition.cpu = session.ask("reading the CPU model", |connect| Ok(context.guest_models.of(connect, &live)))?;
@@ -76,6 +81,7 @@ fn definition(domain: &Domain) -> Result<DomainDefinition, Error> {
         checkpoints: if persistent { native::checkpoints(domain) } else { 0 },
         autostart: persistent && domain.autostart().unwrap_or(false),
         disks: BTreeMap::new(),
+        has_unknown_image: false,
         claims: None,
         cpu: None,
     })
@@ -109,6 +115,10 @@ pub(super) fn define(
     let lists = context.domains.local_state.as_ref().map(|local_state| local_state.lists(name)).unwrap_or_default();
     let present = disks::with_present_chains(&context.paths, xml);
     let xml = present.as_deref().unwrap_or(xml);
+    if context.domains.emulators.has_snapshot_job(name) {
+        // The job has a pointer into the definition, so libvirt would crash. The daemon retries after this kind of fault.
+        return Err(Fault { kind: FaultKind::Deadline, message: format!("libvirt is busy with a snapshot of {name}") });
+    }
     let is_defined = session.ask("defining the domain", |connect| {
         // libvirt cannot compare and define in one step, so do it with nothing in between.
         if replaces.is_some() && persistent(connect, name)?.is_some_and(|(_, now)| Some(&*now) != replaces) {

@@ -2,10 +2,10 @@
 //!
 //! An external snapshot or a block job switches a disk to another image. Starting from the old one would lose all later
 //! writes, and corrupt any overlay that is based on it. While the VM runs, `facts` reports what the cluster must know
-//! about each disk. Before a start on another host, `check` refuses a writable disk if
+//! about each disk. Before a start on any host, `check` refuses a writable disk if
 //!
 //! 1. it is on other storage than before (`same_storage`),
-//! 2. a block job was ready to pivot when the host was lost, so that either image may be the current one, or
+//! 2. a block job was ready to pivot, and nobody saw how it ended, so that either image may be the current one, or
 //! 3. the directory has a newer overlay on top of it, as after a snapshot that the cluster did not hear of in time.
 //!
 //! An administrator overrides these checks by choosing an image with `belay vm use-disk`. `left_images` finds the other
@@ -13,8 +13,9 @@
 
 use super::faults::failed;
 use crate::direct_read::read_block;
+use crate::left_images::check::was_left_for;
 use crate::paths::{ProbeResult, StorageProber};
-use crate::qcow2::header;
+use crate::qcow2::{header, is_based_on};
 use crate::same_storage;
 use belay_config::definition::{
     Backing, Disk, Image, VmDefinition, disk_changes, ready_block_jobs, replaced_image, with_confirmed_chains,
@@ -43,16 +44,10 @@ pub(super) fn facts(paths: &StorageProber, running: &str) -> BTreeMap<String, Di
     disks.zip(definition.disks.iter().map(facts)).filter(|(_, facts)| *facts != DiskFacts::default()).collect()
 }
 
-/// What the cluster knows about a disk. `None` if the definition has been changed to another source since.
-fn facts_of<'a>(disk: &Disk, known: &'a [KnownDisk]) -> Option<&'a DiskFacts> {
-    let source = disk.source.as_ref().map(ToString::to_string);
-    known.iter().find(|known| known.target == disk.target && known.now == source).map(|known| &known.facts)
-}
-
 /// Describes each disk that exists here, but on other storage than the domain used last.
 pub(super) fn on_other_storage(paths: &StorageProber, definition: &VmDefinition, known: &[KnownDisk]) -> Vec<String> {
     let other = |disk: &Disk| {
-        let (path, facts) = (image(disk)?, facts_of(disk, known).filter(|facts| !facts.chosen)?);
+        let (path, facts) = (image(disk)?, &disk.known_in(known).filter(|known| !known.facts.chosen)?.facts);
         let owned_path = path.to_owned();
         // Skip missing disks, which another check reports.
         paths.with_timeout(path, move || owned_path.exists()).filter(|exists| *exists)?;
@@ -62,59 +57,58 @@ pub(super) fn on_other_storage(paths: &StorageProber, definition: &VmDefinition,
 }
 
 /// Refuses a start if the disks are not those that the domain had last, or if they may not be the newest ones.
-pub(super) fn check(paths: &StorageProber, definition: &VmDefinition, cluster_copy: &LocalState) -> Result<(), Fault> {
-    let known: &[KnownDisk] = &cluster_copy.disks;
-    if cluster_copy.ran_here {
-        // The local libvirt knows the newest images, so only check the storage: the host may have rebooted without
-        // mounting it.
-        return on_other_storage(paths, definition, known).pop().map_or(Ok(()), |why| Err(failed(why)));
-    }
+///
+/// `unswitched` names the disks of which it is certain that no block job has pivoted.
+pub(super) fn check(
+    paths: &StorageProber,
+    definition: &VmDefinition,
+    cluster_copy: &LocalState,
+    unswitched: &[String],
+) -> Result<(), Fault> {
     // A guest can write a qcow2 header into its raw disk, which then looks like an overlay. So exclude all files that
     // are known to be disks, of this VM or of others.
     let own_disks = definition.disks.iter().filter_map(|disk| Some(disk.source.as_ref()?.name.clone()));
     let known_disk_files: Vec<String> = own_disks.chain(cluster_copy.beside.iter().cloned()).collect();
     for (disk, path) in definition.disks.iter().filter_map(|disk| Some((disk, image(disk)?))) {
-        let facts = facts_of(disk, known).cloned().unwrap_or_default();
+        let known = disk.known_in(&cluster_copy.disks);
+        let facts = known.map(|known| known.facts.clone()).unwrap_or_default();
         if facts.chosen {
             continue;
         }
         if let Some(storage) = &facts.storage {
             same_storage::check(paths, path, storage).map_err(failed)?;
         }
-        let refuse_as_ambiguous = |other: &str, why: &str| {
-            let (name, target) = (word(&definition.name), word(&disk.target));
-            let path = word(&path.display().to_string());
+        let own = word(&path.display().to_string());
+        let refuse_as_ambiguous = |known: &KnownDisk, other: &str, why: &str| {
+            let (name, target) = (word(&definition.name), word(&known.target));
             Err(failed(format!(
                 "Belay cannot tell which image of disk {target} is the newest: {why}. To keep the latest data, run: \
                  belay vm use-disk {name} {target} {other}. To go back to the other image and lose that data, run: \
-                 belay vm use-disk {name} {target} {path}"
+                 belay vm use-disk {name} {target} {own}"
             )))
         };
-        if let Some(other) = &facts.becomes {
+        if let (Some(known), Some(other), false) = (known, &facts.becomes, unswitched.contains(&disk.target)) {
             let format = facts.becomes_format.as_ref().map(|format| format!(" --format {format}")).unwrap_or_default();
-            return refuse_as_ambiguous(
-                &format!("{}{format}", word(other)),
-                "its host was lost while a block job was replacing one image with the other",
-            );
+            let why = "its host or libvirt was lost while a block job was replacing one image with the other";
+            return refuse_as_ambiguous(known, &format!("{}{format}", word(other)), why);
         }
         let (owned_path, prober, known_disk_files) = (path.to_owned(), paths.clone(), known_disk_files.clone());
-        match paths.with_timeout(path, move || newest_image(&prober, &owned_path, &known_disk_files)) {
-            None => return Err(failed(format!("the storage of {} does not answer", path.display()))),
-            Some(Some(newer)) => {
-                let why = format!("{} is based on {} and was written later", newer.display(), path.display());
-                if known.is_empty() {
-                    // The cluster has never seen this VM run, so it has no record of its disks for `belay vm use-disk`
-                    // to change.
-                    let next = "name the newer image in the VM's definition. Only if the VM has never written to that \
-                                image, move it out of the directory instead";
-                    return Err(failed(format!(
-                        "{why}, so starting the VM from the older image would corrupt the newer one: {next}"
-                    )));
-                }
-                return refuse_as_ambiguous(&format!("{} --format qcow2", word(&newer.display().to_string())), &why);
+        let newest = paths.with_timeout(path, move || newest_image(&prober, &owned_path, &known_disk_files));
+        let Some(newer) = newest.ok_or_else(|| failed(format!("the storage of {} does not answer", path.display())))?
+        else {
+            continue;
+        };
+        let why = format!("{} is based on {} and was written later", newer.display(), path.display());
+        return match known {
+            Some(known) => {
+                refuse_as_ambiguous(known, &format!("{} --format qcow2", word(&newer.display().to_string())), &why)
             }
-            Some(None) => {}
-        }
+            // The VM did not have this image in its last run, so `belay vm use-disk` has no record to change.
+            None => Err(failed(format!(
+                "{why}, so starting the VM from the older image would corrupt the newer one: name the newer image in \
+                 the VM's definition. To give the newer image up instead, run: touch {own}"
+            ))),
+        };
     }
     Ok(())
 }
@@ -141,9 +135,9 @@ pub(super) fn with_newer_disks(
 ) -> Option<String> {
     let mut known = disk_changes(xml, persistent)?;
     let file = |source: &Option<String>| source.as_ref()?.strip_prefix("file ").map(PathBuf::from);
-    let chosen = |target: &str| last.iter().any(|disk| disk.target == target && disk.facts.chosen);
+    let is_chosen = |image: &Option<String>| last.iter().any(|disk| disk.now == *image && disk.facts.chosen);
     known.retain(|disk| match (file(&disk.was), file(&disk.now)) {
-        _ if chosen(&disk.target) => false,
+        _ if is_chosen(&disk.was) => false,
         (Some(was), Some(now)) => {
             let on = now.clone();
             let prober = paths.clone();
@@ -206,23 +200,18 @@ fn newer_image(paths: &StorageProber, disk: &Path, of_others: &BTreeSet<&OsStr>)
         entry.metadata().is_ok_and(|other| other.is_file() && other.modified().is_ok_and(|at| at > written))
     };
     let mut newer = disk.parent()?.read_dir().ok()?.flatten().filter(is_newer).map(|entry| entry.path());
-    newer.find(|path| path.file_name().is_none_or(|name| !of_others.contains(name)) && is_based_on(paths, path, disk))
+    newer.find(|path| {
+        // After a commit, the overlay stays the newer file until the guest's next write.
+        path.file_name().is_none_or(|name| !of_others.contains(name))
+            && is_based_on(paths, path, disk)
+            && !was_left_for(path, disk)
+    })
 }
 
 /// Whether `base` is the backing file of `image` and was modified later, as it is after a block commit with a pivot.
 fn is_newer_base(paths: &StorageProber, image: &Path, base: &Path) -> bool {
     let written = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
     is_based_on(paths, image, base) && written(base) > written(image)
-}
-
-fn is_based_on(paths: &StorageProber, image: &Path, base: &Path) -> bool {
-    let next = || {
-        let next = header(&read_block(image).ok()?)?.backing_path(image)?;
-        let owned_path = next.clone();
-        // The backing file can be on other storage, which may hang.
-        paths.with_timeout(&next, move || owned_path.canonicalize().ok())?
-    };
-    next().is_some_and(|next| base.canonicalize().is_ok_and(|base| base == next))
 }
 
 #[cfg(test)]
@@ -269,7 +258,7 @@ mod tests {
 
     fn checked_with(disk: &Path, had: &LocalState) -> Result<(), String> {
         let definition = VmDefinition::read(&domain(disk)).expect("a definition");
-        check(&StorageProber::default(), &definition, had).map_err(|fault| fault.message)
+        check(&StorageProber::default(), &definition, had, &[]).map_err(|fault| fault.message)
     }
 
     #[test]
@@ -285,6 +274,8 @@ mod tests {
         let error = checked(&base, DiskFacts::default()).expect_err("a newer image");
         let command = format!("belay vm use-disk web1 vda {}", other.display());
         assert!(error.contains(&command) && error.contains("is based on"), "{error}");
+        let last_host = LocalState { ran_here: true, ..had(&base, DiskFacts::default()) };
+        assert_eq!(checked_with(&base, &last_host), Err(error));
         assert_eq!(checked(&base, DiskFacts { chosen: true, ..DiskFacts::default() }), Ok(()));
         assert_eq!(
             checked_beside(&base, DiskFacts::default(), &[&other]),

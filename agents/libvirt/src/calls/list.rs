@@ -2,8 +2,9 @@
 //! the process table alone, so a hung libvirt neither blocks a list nor makes a domain look stopped.
 
 use super::context::Context;
+use super::switches;
 use crate::dispatcher::OpenCall;
-use belay_proto::agent::{Answer, Fault, FaultKind};
+use belay_proto::agent::{Answer, Domain, DomainState, Fault, FaultKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +15,19 @@ const LIST_WITHIN: Duration = Duration::from_secs(2);
 pub(super) fn list(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
     context.link.hardware.read_huge_pages();
     let no_answer = |fault: &Fault| matches!(fault.kind, FaultKind::Unreachable | FaultKind::Deadline);
-    match from_libvirt(context, open_call) {
-        Err(fault) if context.domains.sees_processes() && no_answer(&fault) => {
-            Ok(Answer::Domains(context.domains.scan_processes()))
+    let domains = match from_libvirt(context, open_call) {
+        Err(fault) if context.domains.sees_processes() && no_answer(&fault) => context.domains.scan_processes(),
+        listed => listed?,
+    };
+    for domain in &domains {
+        if let (DomainState::Alive, Some(pid)) = (domain.state, domain.pid) {
+            switches::note_without_libvirt(context, &domain.name, pid);
         }
-        listed => listed,
     }
+    Ok(Answer::Domains(domains))
 }
 
-fn from_libvirt(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
+fn from_libvirt(context: &Context, open_call: &Arc<OpenCall>) -> Result<Vec<Domain>, Fault> {
     let connection = context.link.connection(open_call.left())?;
     // Leave part of the time until the deadline for the fallback to the process table.
     let timeout =
@@ -34,5 +39,5 @@ fn from_libvirt(context: &Context, open_call: &Arc<OpenCall>) -> Result<Answer, 
         return Err(Fault { kind: FaultKind::Deadline, message });
     };
     let (rows, asked) = listed.map_err(|error| context.fault(&connection, &error))?;
-    Ok(Answer::Domains(context.domains.reconcile(&rows, asked, true)))
+    Ok(context.domains.reconcile(&rows, asked, true))
 }

@@ -7,16 +7,16 @@ use super::context::{Bandwidth, Context, Session};
 use super::faults::{failed, is};
 use super::guest_pause::wake;
 use super::start::report_failed_start;
-use super::{definition, hung_image, needs, restore_metadata};
+use super::{definition, hung_image, needs, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
 use crate::link::keep_alive;
 use crate::native::{self, Job};
 use crate::uplink::Uplink;
-use belay_config::definition::Drive;
-use belay_config::definition::{VmDefinition, with_accepted_firmware};
+use belay_config::definition::{Drive, Switch, VmDefinition, with_accepted_firmware};
 use belay_proto::agent::{Answer, Fault, FaultKind};
 use belay_proto::local_state::LocalStateItem;
 use belay_proto::migration::{ForeignJob, Route};
+use belay_proto::text::word;
 use belay_system::lock;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ pub(super) struct Target<'a> {
 
 /// Migrates a running domain to another host, and blocks until libvirt reports the result.
 ///
-/// 1. Answer `Busy` if another job, such as a backup, is running on the domain. Fail if the migration would freeze it.
+/// 1. Answer `Busy` if another job, such as a backup, is running on the domain. Fail if the migration would freeze it,
+///    or give it an outdated image.
 /// 2. Wake the guest if it is suspended, and prepare the target host.
 /// 3. Choose the data address, the bandwidth limit and the number of parallel connections.
 /// 4. Delete the snapshot metadata, because libvirt refuses to migrate a domain that has any. It is restored from the
@@ -80,6 +81,7 @@ pub(super) fn migrate(
             "the storage of {path} does not answer, and this libvirt would freeze the guest on it; repair that storage first"
         )));
     }
+    refuse_unknown_image(&session, name, &active.domain)?;
     // QEMU wakes a suspended guest during the migration. If libvirt learns of that too late, it waits forever, and the
     // guest hangs. So wake the guest beforehand.
     wake(open_call, &active, name)?;
@@ -160,6 +162,17 @@ pub(super) fn migrate(
     }
     let pause = completion.and_then(|completion| completion.pause_ms(EVENT_WITHIN));
     Ok(pause.map_or(Answer::Migrated, |pause_ms| Answer::Switched { pause_ms }))
+}
+
+/// The target would open the image that libvirt names, and the guest would go on with a disk that lacks its latest writes.
+fn refuse_unknown_image(session: &Session<'_>, name: &str, domain: &Domain) -> Result<(), Fault> {
+    let live = session.ask("reading the domain", |_| domain.xml_desc(0))?;
+    let Some(Switch { target, path, .. }) = switches::find(session, name, domain, &live)?.pop() else { return Ok(()) };
+    Err(failed(format!(
+        "libvirt does not know that disk {target} has switched to {path}, and would give the guest the outdated image. \
+         To restart the VM with the right one, run: belay restart {}",
+        word(name)
+    )))
 }
 
 /// Whether the target's libvirt could not add the domain to its list, as when it is just removing one with that UUID.

@@ -19,6 +19,7 @@ mod restore_metadata;
 mod start;
 mod start_disks;
 mod stop;
+mod switches;
 mod vitals;
 mod witness;
 

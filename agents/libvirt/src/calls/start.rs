@@ -19,12 +19,12 @@
 use super::context::{Active, Context, Session};
 use super::faults::{failed, refused, unless_missing};
 use super::start_disks::StartDisks;
-use super::{claims, definition, disks, needs, witness};
+use super::{claims, definition, disks, needs, switches, witness};
 use crate::dispatcher::OpenCall;
 use crate::left_images::check::refuse_outdated;
 use crate::log::log;
 use crate::{lookup, native};
-use belay_config::definition::{Drive, VmDefinition};
+use belay_config::definition::{Disk, Drive, VmDefinition};
 use belay_proto::agent::{AgentEvent, Answer, DomainState, Fault, FaultKind};
 use belay_proto::local_state::LocalState;
 use belay_proto::text::word;
@@ -135,34 +135,43 @@ fn prepare_disks<'a>(
     {
         return Ok(ControlFlow::Break(Answer::NeedsDisks(needed)));
     }
-    disks::check(&session.context.paths, definition, vm.local_state)?;
-    refuse_superseded(session, vm, definition, &start_disks.drives)?;
+    refuse_outdated_images(session, vm, definition, &start_disks.drives)?;
     start_disks.remove_stale_locks()?;
     Ok(ControlFlow::Continue(start_disks))
 }
 
-/// Fails if the domain would start from an image that it has left, or that a change in libvirt has replaced.
-fn refuse_superseded(
+/// Fails if the domain would start from an image that may not be its newest, or that a change in libvirt has replaced.
+///
+/// The domain's last host makes the same checks as any other. Its libvirt can only add facts: a newer image, which
+/// `define` then uses, or that no block job has pivoted.
+fn refuse_outdated_images(
     session: &Session<'_>,
     vm: &Vm<'_>,
     definition: &VmDefinition,
     drives: &[Drive],
 ) -> Result<(), Fault> {
+    let (context, cluster_copy) = (session.context, vm.local_state);
+    let read = || session.ask("reading the definition", |connect| definition::persistent(connect, vm.name));
+    let persistent = cluster_copy.ran_here.then(read).transpose()?.flatten().map(|(_, xml)| xml);
+    let witnessed = match &persistent {
+        Some(xml) if switches::libvirt_has_kept_track(session, vm.name) => {
+            VmDefinition::read(xml).map(|own| own.disks).unwrap_or_default()
+        }
+        _ => Vec::new(),
+    };
     let check = |xml: &str, definition: &VmDefinition, drives: &[Drive]| {
-        refuse_outdated(&session.context.note_paths, definition, drives, vm.local_state)
-            .and_then(|()| disks::refuse_replaced(vm.name, xml, vm.local_state))
+        // libvirt records a pivot only for a disk that still has the name with which it ran.
+        let is_unswitched = |disk: &&Disk| {
+            witnessed.contains(disk) && disk.known_in(&cluster_copy.disks).is_none_or(|ran| ran.target == disk.target)
+        };
+        let unswitched = Vec::from_iter(definition.disks.iter().filter(is_unswitched).map(|disk| disk.target.clone()));
+        disks::check(&context.paths, definition, cluster_copy, &unswitched)?;
+        refuse_outdated(&context.note_paths, definition, drives, cluster_copy, &unswitched)
+            .and_then(|()| disks::refuse_replaced(vm.name, xml, cluster_copy))
             .map_err(failed)
     };
-    let result = check(vm.xml, definition, drives);
-    if result.is_ok() || !vm.local_state.ran_here {
-        return result;
-    }
-    // On the domain's last host, `define` may put the newer image in by itself. Ask libvirt only now, so that an
-    // ordinary restart needs no further call.
-    let known = session.ask("reading the definition", |connect| definition::persistent(connect, vm.name))?;
-    let newer =
-        known.and_then(|(_, own)| disks::with_newer_disks(&session.context.paths, vm.xml, &own, &vm.local_state.disks));
-    let Some(xml) = newer else { return result };
+    let newer = persistent.and_then(|own| disks::with_newer_disks(&context.paths, vm.xml, &own, &cluster_copy.disks));
+    let Some(xml) = newer else { return check(vm.xml, definition, drives) };
     let definition = VmDefinition::read(&xml).map_err(|error| refused(&error))?;
     let drives = session.ask("looking its disks up", |connect| Ok(lookup::resolved(connect, Drive::all(&xml))))?;
     check(&xml, &definition, &drives)

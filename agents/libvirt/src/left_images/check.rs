@@ -2,7 +2,7 @@
 //! symlink beside the old image, which the agent writes when it sees a running VM switch images (see the parent
 //! module).
 
-use super::note::{Image, Note, Stamp, Successor, note_path};
+use super::note::{Image, Note, Stamp, Successor};
 use crate::paths::StorageProber;
 use crate::qcow2::IMAGES_MAX;
 use belay_config::definition::{Drive, Location, VmDefinition};
@@ -19,56 +19,51 @@ use std::path::{Path, PathBuf};
 /// Optional disks and network disks are not checked.
 ///
 /// `drives` are those of `vm`, with their volumes resolved. `cluster_copy` is what the cluster has recorded about the
-/// VM, including where it last ran and with which disks.
+/// VM's last run. `unswitched` names the disks of which it is certain that no block job has pivoted.
 pub(crate) fn refuse_outdated(
     paths: &StorageProber,
     vm: &VmDefinition,
     drives: &[Drive],
     cluster_copy: &LocalState,
+    unswitched: &[String],
 ) -> Result<(), String> {
     for drive in drives.iter().filter(|drive| drive.writable && !drive.shareable && !drive.optional) {
         let Location::Path(path) = &drive.location else { continue };
-        let source = vm.disks.iter().find(|disk| disk.target == drive.target).and_then(|disk| disk.source.as_ref());
-        let last = cluster_copy.disks.iter().find(|known| known.target == drive.target);
-        let same = last.filter(|known| known.now == source.map(ToString::to_string));
-        // The notes are ignored for an image that an administrator has named since the VM last ran: with
-        // `belay vm use-disk`, as a further disk, or in place of another image if the VM starts on its last host.
-        let is_chosen = match same {
-            Some(known) => known.facts.chosen,
-            None => cluster_copy.ran_here || cluster_copy.ran_on.is_some() && last.is_none(),
-        };
-        if is_chosen {
+        let disk = vm.disks.iter().find(|disk| disk.target == drive.target);
+        let known = disk.and_then(|disk| disk.known_in(&cluster_copy.disks));
+        if known.is_some_and(|known| known.facts.chosen) {
             continue;
         }
-        let image = match read_own_image(paths, path) {
-            Some(image) => image,
-            // Slow storage must not fail a restart in place. libvirt on this host knows of snapshots and commits.
-            None if cluster_copy.ran_here => continue,
-            None => return Err(format!("the storage of {path} does not answer")),
-        };
-        let (note, stamp) = (word(&note_path(&image.real).to_string_lossy()), image.stamp);
+        let image = read_own_image(paths, path).ok_or_else(|| format!("the storage of {path} does not answer"))?;
+        let stamp = image.stamp;
         // `belay vm use-disk` only replaces one path by another, in a disk that the cluster knows.
-        let can_choose = same.is_some() && source.is_some_and(|source| source.kind == "file");
-        let use_disk =
-            |image: &str| format!("belay vm use-disk {} {} {}", word(&vm.name), word(&drive.target), word(image));
+        let can_choose = known.and_then(|known| known.now.as_ref()).is_some_and(|now| now.starts_with("file "));
+        let target = known.map_or(&drive.target, |known| &known.target);
+        let use_disk = |image: &str| format!("belay vm use-disk {} {} {}", word(&vm.name), word(target), word(image));
+        let keep_own = if can_choose { use_disk(path) } else { format!("touch {}", word(path)) };
         let Some((successor, is_missing)) = last_successor(paths, vm, image) else {
             if let Some(stamp) = stamp
+                && !unswitched.contains(&drive.target)
                 && let Some(base) = committed_base(paths, vm, (path, stamp), cluster_copy)?
             {
-                let (to_base, to_overlay) = if can_choose {
-                    (format!("run, with the format of that file: {} --format FORMAT", use_disk(base)), use_disk(path))
+                let to_base = if can_choose {
+                    format!("run, with the format of that file: {} --format FORMAT", use_disk(base))
                 } else {
-                    ("name that file in the VM's definition".to_owned(), format!("touch {}", word(path)))
+                    "name that file in the VM's definition".to_owned()
                 };
                 return Err(format!(
                     "Belay cannot tell which image of disk {} is the newest: the backing file {base} was written after \
                      {path}, as by a block commit. If that commit has pivoted, {to_base}. If it was interrupted, or \
-                     there was no commit of this image, run: {to_overlay}",
+                     there was no commit of this image, run: {keep_own}",
                     drive.target,
                 ));
             }
             continue;
         };
+        if drives.iter().any(|other| other.writable && other.path() == Some(&successor.image)) {
+            // The VM has the newer image too, so an administrator has added the old one as a further disk.
+            continue;
+        }
         let keep = match successor.format.as_str() {
             format @ ("qcow2" | "raw") if can_choose && successor.image.starts_with('/') => {
                 format!("run: {} --format {format}", use_disk(&successor.image))
@@ -78,14 +73,21 @@ pub(crate) fn refuse_outdated(
         return Err(format!(
             "disk {} is outdated: a note beside {path} says that the VM switched to {}{}. To keep the data written \
              since then, make sure that the newer image belongs to the VM, and {keep}. To go back to the old image and \
-             lose that data, run: {}",
+             lose that data, run: {keep_own}",
             drive.target,
             word(&successor.image),
             if is_missing { ", which is missing on this host" } else { "" },
-            if can_choose { use_disk(path) } else { format!("rm {note}") },
         ));
     }
     Ok(())
+}
+
+/// Whether the note beside an image says that its VM went on with `successor`, and nothing has written to the image
+/// since. It blocks if the storage hangs.
+pub(crate) fn was_left_for(image: &Path, successor: &Path) -> bool {
+    let Ok(Image { note: Some(note), stamp, .. }) = Image::at(image) else { return false };
+    // A note can name any path, so compare only the file name, which needs no access to it.
+    stamp == Some(note.stamp) && Path::new(&note.successor.image).file_name() == successor.file_name()
 }
 
 /// Finds a block commit that left no note, because no agent was running when it pivoted or the host died at that
@@ -94,7 +96,7 @@ pub(crate) fn refuse_outdated(
 ///
 /// A commit that the loss of the host interrupted can look the same, and so can the deletion of a checkpoint, which
 /// removes a bitmap from the backing files. The overlay is then the only complete image, so the agent cannot
-/// choose. On the VM's last host there is no such doubt, because libvirt's definition shows a pivot.
+/// choose.
 fn committed_base<'a>(
     paths: &StorageProber,
     vm: &VmDefinition,
@@ -102,7 +104,7 @@ fn committed_base<'a>(
     cluster_copy: &'a LocalState,
 ) -> Result<Option<&'a str>, String> {
     // The claims list the backing files, so a VM without any needs no access to its storage here.
-    let claims = cluster_copy.ran_on.as_ref().and(cluster_copy.claims.as_deref());
+    let claims = cluster_copy.claims.as_deref();
     for path in
         claims.into_iter().flatten().filter(|it| !it.writes && it.path.starts_with('/')).map(|it| it.path.as_str())
     {

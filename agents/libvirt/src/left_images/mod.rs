@@ -10,8 +10,8 @@
 //! A stale note must not hold up a failover. The writer removes the note of an image that is in use, and if it cannot,
 //! the guest's first write to that image invalidates the note.
 //!
-//! Anyone who can write to the directory can forge a note, just as they can delete the image. So a note can only block
-//! a start: it never makes the agent open a file or choose a disk.
+//! Anyone who can write to the directory can forge a note, just as they can delete the image. So a note never makes
+//! the agent open a file or choose a disk.
 
 pub(crate) mod check;
 mod note;

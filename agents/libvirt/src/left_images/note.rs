@@ -97,7 +97,7 @@ impl Image {
     }
 }
 
-pub(super) fn note_path(image: &Path) -> PathBuf {
+fn note_path(image: &Path) -> PathBuf {
     let mut name = OsString::from(NAME_PREFIX);
     name.push(image.file_name().unwrap_or_default());
     image.with_file_name(name)

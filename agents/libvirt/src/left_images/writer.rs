@@ -5,11 +5,13 @@
 //! when the daemon next reads the domain's definition, which it does periodically.
 
 use super::note::{Image, Note, Successor};
+use crate::emulators::Emulators;
+use crate::local_state::definition_in;
 use crate::log::log;
-use crate::lookup;
 use crate::paths::StorageProber;
 use crate::threads::spawn;
-use belay_config::definition::{Drive, Location, VmDefinition};
+use crate::{lookup, open_images, storage};
+use belay_config::definition::{Drive, Switch, VmDefinition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,16 +22,27 @@ use virt::connect::Connect;
 /// are dropped, and the daemon's next read repeats them.
 const QUEUED_MAX: usize = 2048;
 
-pub(crate) struct NoteWriter(mpsc::SyncSender<(VmDefinition, Vec<Drive>)>);
+pub(crate) struct NoteWriter(mpsc::SyncSender<Update>);
+
+enum Update {
+    /// A domain has these drives.
+    Drives(Box<VmDefinition>, Vec<Drive>),
+    /// libvirt cannot be asked about the domain with this name and process, which is known to have made these switches.
+    Process(String, u32, Vec<Switch>),
+}
 
 impl NoteWriter {
-    pub(crate) fn start() -> Self {
-        let (sender, seen) = mpsc::sync_channel::<(VmDefinition, Vec<Drive>)>(QUEUED_MAX);
+    pub(crate) fn start(emulators: Emulators) -> Self {
+        let (sender, updates) = mpsc::sync_channel(QUEUED_MAX);
         spawn("left images", move || {
             // With the agent's other `StorageProber`, a slow write would mark its folder as hanging, and fail the
             // starts there.
             let (paths, mut domains) = (StorageProber::default(), BTreeMap::<_, Tracked>::new());
-            for (vm, drives) in seen {
+            let seen = |update| match update {
+                Update::Drives(vm, drives) => Some((*vm, drives)),
+                Update::Process(name, pid, known) => of_process(&paths, &emulators, &name, pid, &known),
+            };
+            for (vm, drives) in updates.into_iter().filter_map(seen) {
                 domains.entry(vm.uuid.clone()).or_default().update(&paths, &vm, &drives);
             }
         });
@@ -39,9 +52,31 @@ impl NoteWriter {
     /// Queues an update from the live XML of a running domain. Does not wait for the storage.
     pub(crate) fn observe(&self, connect: &Connect, live: &str) {
         if let Ok(vm) = VmDefinition::read(live) {
-            let _ = self.0.try_send((vm, lookup::resolved(connect, Drive::all(live))));
+            let _ = self.0.try_send(Update::Drives(Box::new(vm), lookup::resolved(connect, Drive::all(live))));
         }
     }
+
+    /// Queues an update for a domain whose libvirt is down or has forgotten it. If its process ends before libvirt can
+    /// be asked again, the notes are all that says where it wrote last.
+    pub(crate) fn observe_process(&self, name: &str, pid: u32, known: Vec<Switch>) {
+        let _ = self.0.try_send(Update::Process(name.to_owned(), pid, known));
+    }
+}
+
+fn of_process(
+    paths: &StorageProber,
+    emulators: &Emulators,
+    name: &str,
+    pid: u32,
+    known: &[Switch],
+) -> Option<(VmDefinition, Vec<Drive>)> {
+    // A process that has ended has no files, and a note that an earlier update wrote must stay.
+    let written = Some(storage::written_files(pid)).filter(|files| !files.is_empty())?;
+    let status = emulators.status(name)?;
+    let (mut drives, mut switches) = (Drive::all(&status), open_images::possible_switches(paths, &written, &status));
+    switches.retain(|switch| known.iter().all(|known| known.target != switch.target));
+    switches.iter().chain(known).for_each(|switch| open_images::apply(switch, &mut drives));
+    Some((VmDefinition::read(definition_in(&status)?).ok()?, drives))
 }
 
 /// What is remembered of a domain, also while it is off, because it may start again with another image.
@@ -69,11 +104,11 @@ impl Tracked {
         let active = || drives.iter().filter(|drive| drive.writable && !drive.shareable);
         let successor = |target: &str| {
             let drive = active().find(|drive| drive.target == target)?;
-            let image = path_of(drive).cloned().or_else(|| Some(drive.network_disk()?.to_string()))?;
+            let image = drive.path().map(str::to_owned).or_else(|| Some(drive.network_disk()?.to_string()))?;
             Some(Successor { vm: vm.name.clone(), uuid: vm.uuid.clone(), image, format: drive.format.clone() })
         };
         let now: BTreeMap<String, String> =
-            active().filter_map(|drive| Some((path_of(drive)?.clone(), drive.target.clone()))).collect();
+            active().filter_map(|drive| Some((drive.path()?.to_owned(), drive.target.clone()))).collect();
         for (path, target) in std::mem::replace(&mut self.written, now.clone()) {
             if !now.contains_key(&path)
                 && let Some(successor) = successor(&target)
@@ -83,7 +118,7 @@ impl Tracked {
             }
         }
         for drive in drives.iter().filter(|drive| !drive.writable) {
-            if let Some((path, successor)) = path_of(drive).zip(successor(&drive.target)) {
+            if let Some((path, successor)) = drive.path().zip(successor(&drive.target)) {
                 self.record(paths, vm, path, Role::Backing(successor));
             }
         }
@@ -131,8 +166,4 @@ fn write(path: &Path, role: Role) -> io::Result<()> {
         Role::Backing(successor) if belongs_to_another(&successor) => Ok(()),
         Role::Left(successor) | Role::Backing(successor) => image.set_note(Some(&Note { successor, stamp })),
     }
-}
-
-fn path_of(drive: &Drive) -> Option<&String> {
-    if let Location::Path(path) = &drive.location { Some(path) } else { None }
 }

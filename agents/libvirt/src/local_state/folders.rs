@@ -138,7 +138,7 @@ pub(super) fn create_folder(path: &Path, mode: u32) -> io::Result<()> {
 
 /// Extracts the `<domain>` element from one of libvirt's files, where it follows a comment or is wrapped in
 /// `<domstatus>`.
-pub(super) fn definition_in(text: &str) -> Option<&str> {
+pub(crate) fn definition_in(text: &str) -> Option<&str> {
     text.get(text.find("<domain ")?..text.rfind("</domain>")? + "</domain>".len())
 }
 

@@ -27,6 +27,8 @@ mod reading;
 mod restore;
 mod tpm_file;
 
+pub(crate) use folders::definition_in;
+
 use crate::file_watch::FileWatch;
 use crate::log::log;
 use crate::output::Output;

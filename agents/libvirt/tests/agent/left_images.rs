@@ -1,10 +1,10 @@
 //! A domain does not start from an image that it has left, although the cluster has not heard of the switch.
 
 use crate::agent::{Agent, stop, wait_until};
-use crate::embedded::Embedded;
+use crate::embedded::{Embedded, kill};
 use crate::guest::{uuid, with_disk};
 use crate::libvirtd::{Host, path};
-use belay_proto::agent::{Answer, CallKind};
+use belay_proto::agent::{AgentEvent, Answer, CallKind};
 use belay_proto::disk_claims::DiskClaims;
 use belay_proto::disks::{DiskFacts, KnownDisk};
 use belay_proto::local_state::LocalState;
@@ -40,6 +40,20 @@ impl Scene {
     fn snapshot(&self, to: &Path) {
         let disk = format!("vda,file={}", path(to));
         self.host.virsh(&["snapshot-create-as", "web1", "--disk-only", "--no-metadata", "--diskspec", &disk]);
+    }
+
+    /// Leaves the files as a libvirtd does that dies right after QEMU has taken a snapshot.
+    fn snapshot_and_lose_libvirt(&mut self) {
+        let files = ["/run/libvirt/qemu/web1.xml", "/etc/libvirt/qemu/web1.xml"];
+        let copy = |host: &Host, from: &str, to: &str| {
+            files
+                .iter()
+                .for_each(|file| run(host.inside("cp").args([from, to].map(|ending| format!("{file}{ending}")))));
+        };
+        copy(&self.host, "", ".before");
+        self.snapshot(&self.new);
+        self.host.kill_daemon();
+        copy(&self.host, ".before", "");
     }
 
     fn copy(&self, to: &Path) {
@@ -124,9 +138,11 @@ fn the_base_of_a_snapshot_in_another_folder_is_refused_until_it_is_chosen() {
     scene.assert_refused(&old, &new);
     symlink(&old, &link).expect("a link");
     scene.assert_refused(&link, &new);
-    for added_again_or_edited in [LocalState::default(), failover(&new)] {
+    for added_again_or_edited in
+        [LocalState::default(), failover(&new), LocalState { ran_here: true, ..knows(&new, false) }]
+    {
         let error = scene.start(&old, added_again_or_edited).expect_err("the image is outdated");
-        assert!(error.ends_with(&format!("rm {}", path(&note(&old)))), "{error}");
+        assert!(error.ends_with(&format!("touch {}", path(&old))), "{error}");
     }
     scene.host.virsh(&["pool-create-as", "old", "dir", "--target", path(old.parent().expect("a folder"))]);
     assert!(!scene.host.virsh(&["vol-list", "old"]).contains(".belay-left"));
@@ -187,6 +203,60 @@ fn a_commit_that_no_agent_has_seen_holds_a_failover_but_a_snapshot_does_not() {
     // As after a commit that was cancelled.
     written(&overlay);
     assert_eq!(start(&mut scene), Ok(()));
+}
+
+#[test]
+fn a_snapshot_that_libvirt_has_forgotten_holds_a_start_also_if_qemu_ends_before_libvirt_is_back() {
+    let mut scene = Scene::new();
+    let (old, new) = (scene.old.clone(), scene.new.clone());
+    scene.snapshot_and_lose_libvirt();
+    wait_until("note", || !scene.agent.list().is_empty() && note(&old).is_symlink());
+    kill(scene.agent.list()[0].pid.expect("a process"), "KILL");
+    scene.host.start_daemon();
+    scene.agent = scene.host.agent();
+    let local_state = LocalState { ran_here: true, ..knows(&old, false) };
+    let answer = scene.agent.call(CallKind::Start { name: "web1".into(), xml: xml(&old).into(), local_state });
+    assert!(answer.is_err_and(|fault| fault.message.contains(&format!("use-disk web1 vda {}", path(&new)))));
+}
+
+#[test]
+fn a_block_job_that_never_pivoted_holds_a_restart_only_if_libvirt_was_lost_meanwhile() {
+    let mut scene = Scene::new();
+    let (old, new) = (scene.old.clone(), scene.new.clone());
+    for is_lost in [false, true] {
+        let _ = fs::remove_file(&new);
+        scene.host.virsh(&["blockcopy", "web1", "vda", path(&new), "--transient-job", "--wait"]);
+        let Ok(Answer::Definition(mut domain)) = scene.agent.call(CallKind::Definition { name: "web1".into() }) else {
+            panic!("no definition")
+        };
+        assert!(!scene.host.virsh(&["dominfo", "web1"]).contains("monitor"), "the domain is tainted");
+        scene.stop();
+        if is_lost {
+            scene.host.kill_daemon();
+            scene.host.start_daemon();
+            scene.agent.expect("connection", |event| matches!(event, AgentEvent::Connected).then_some(()));
+        }
+        let disk =
+            KnownDisk { facts: domain.disks.remove("vda").expect("a disk"), ..knows(&old, false).disks[0].clone() };
+        let local_state = LocalState { ran_here: true, disks: vec![disk].into(), ..LocalState::default() };
+        let answer = scene.agent.call(CallKind::Start { name: "web1".into(), xml: xml(&old).into(), local_state });
+        assert_eq!(answer.as_ref().is_err_and(|fault| fault.message.contains("a block job")), is_lost, "{answer:?}");
+    }
+}
+
+#[test]
+fn nothing_is_defined_during_a_snapshot() {
+    let mut scene = Scene::new();
+    let qemu = scene.agent.list()[0].pid.expect("a process");
+    kill(qemu, "STOP");
+    let mut snapshot = scene.host.virsh_command(&["snapshot-create-as", "web1", "--disk-only"]).spawn().expect("virsh");
+    let status = || scene.host.inside("grep").args(["-q", "async=.snapshot", "/run/libvirt/qemu/web1.xml"]).status();
+    wait_until("snapshot job", || status().is_ok_and(|status| status.success()));
+    let define = CallKind::Define { name: "web1".into(), xml: xml(&scene.old).into(), replaces: None };
+    let answer = scene.agent.call(define);
+    kill(qemu, "CONT");
+    assert!(snapshot.wait().expect("virsh ends").success());
+    assert!(answer.as_ref().is_err_and(|fault| fault.message.contains("busy with a snapshot")), "{answer:?}");
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Host {
         command
     }
 
-    fn start_daemon(&mut self) {
+    pub(crate) fn start_daemon(&mut self) {
         let _ = fs::remove_file(self.socket());
         let mut command = self.inside("setpriv");
         command.args(["--pdeathsig", "KILL", "libvirtd", "-f"]).arg(self.dir.join("libvirtd.conf"));
@@ -98,7 +98,7 @@ impl Host {
         kill(self.daemon.as_ref().expect("it runs").id(), signal);
     }
 
-    fn kill_daemon(&mut self) {
+    pub(crate) fn kill_daemon(&mut self) {
         if let Some(mut daemon) = self.daemon.take() {
             let _ = daemon.kill();
             let _ = daemon.wait();

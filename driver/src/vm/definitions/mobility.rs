@@ -5,6 +5,7 @@ use belay_config::definition::unmigratable;
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::entry::Observation;
+use belay_proto::migration::Unmigratable;
 
 /// The first thing about the running domain that the cluster does not know yet. Once it does, the VM's assignment
 /// changes, and the VM is examined again.
@@ -18,6 +19,7 @@ pub(super) fn news(assigned: &Assigned, stored: &AssignedDefinition, domain: &Do
     {
         return Some(Observation::CpuModel(model.clone()));
     }
-    let why = unmigratable(running);
+    let has_unknown_image = known.takes_unknown_image && domain.has_unknown_image;
+    let why = if has_unknown_image { Some(Unmigratable::UnknownImage) } else { unmigratable(running) };
     (why != known.unmigratable).then_some(Observation::Unmigratable(why))
 }

@@ -57,7 +57,7 @@ impl EntryGenerator<'_, '_> {
         match self.dice.below(3) {
             0 => Observation::Converges,
             1 => Observation::CpuModel(self.cpu()),
-            _ => Observation::Unmigratable(Unmigratable::ALL.get(self.dice.below(9)).copied()),
+            _ => Observation::Unmigratable(Unmigratable::ALL.get(self.dice.below(10)).copied()),
         }
     }
 
