@@ -19,6 +19,7 @@ mod host_health;
 mod host_settings;
 mod hosts;
 mod lab_network;
+mod libvirt_deaths;
 mod manual;
 mod migrations;
 mod mixed_hardware;
@@ -46,6 +47,7 @@ fn main() -> ExitCode {
     let suites = [
         twins::tests(),
         endure::tests(),
+        libvirt_deaths::tests(),
         fencing::tests(),
         planned::tests(),
         disks::tests(),

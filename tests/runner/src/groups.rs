@@ -98,6 +98,7 @@ const ROTATING: &[Group] = &[
     with_hosts("guests", &["tools"], &["lab/linux_guests/", "lab/mixed_hardware/", "lab/host_settings/"]),
     Group { reads_documents: true, ..with_hosts("twins", &["tools", "guest-tools"], &["lab/twins/"]) },
     Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },
+    with_hosts("libvirt-deaths", &["tools"], &["lab/libvirt_deaths/", "lab/own:libvirt_deaths/"]),
     with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
     with_hosts("endure", &["storage"], &["lab/endure_"]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
