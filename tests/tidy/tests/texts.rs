@@ -76,7 +76,7 @@ fn is_stored(file: &str, page: &str) -> bool {
 
 /// An installation has a short page at each former path, which lists the anchors of the pages in its row.
 #[test]
-fn the_links_of_earlier_releases_have_a_row_in_the_table_of_moved_pages() {
+fn the_links_of_earlier_releases_work_or_have_a_row_in_the_table_of_moved_pages() {
     let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
     let (table, links) = (read("packaging/moved-pages"), read("tests/release/links.txt"));
     let rows = table.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '));
@@ -87,12 +87,16 @@ fn the_links_of_earlier_releases_have_a_row_in_the_table_of_moved_pages() {
     for link in links.lines().filter(|line| !line.starts_with('#')) {
         let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
         let row = rows.iter().filter(|(former, _)| *former == page);
-        let mut pages = row.flat_map(|(_, pages)| pages.split_whitespace());
+        let in_place = manual.join(page).exists().then_some(page);
+        let mut pages = row.flat_map(|(_, pages)| pages.split_whitespace()).chain(in_place);
         if !pages.any(|page| anchor.is_empty() || has_heading(&manual.join(page), anchor)) {
             broken.push(link.to_owned());
         }
     }
-    refuse("packaging/moved-pages leads from each released link to a page that has its anchor", &broken);
+    refuse(
+        "each released link leads to a page that has its anchor, directly or through packaging/moved-pages",
+        &broken,
+    );
 }
 
 /// A reader has only the repository.
