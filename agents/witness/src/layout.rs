@@ -367,7 +367,16 @@ mod tests {
 
     #[test]
     fn the_witness_of_release_0_4_0_opens_whole() {
-        let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores/f2beb3b");
+        opens_whole("f2beb3b");
+    }
+
+    #[test]
+    fn the_witness_of_release_0_5_0_opens_whole() {
+        opens_whole("2d70453");
+    }
+
+    fn opens_whole(commit: &str) {
+        let stored = format!("{}/../../tests/data/stores/{commit}", env!("CARGO_MANIFEST_DIR"));
         let settings = std::fs::read(format!("{stored}/node1/witness.json")).unwrap();
         let settings: serde_json::Value = serde_json::from_slice(&settings).unwrap();
         let key: Key = serde_json::from_value(settings["key"].clone()).unwrap();

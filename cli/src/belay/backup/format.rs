@@ -141,6 +141,7 @@ mod tests {
         for stored in [
             include_str!("../../../../tests/data/stores/885c742/alpha.belay"),
             include_str!("../../../../tests/data/stores/f2beb3b/alpha.belay"),
+            include_str!("../../../../tests/data/stores/2d70453/alpha.belay"),
         ] {
             assert_eq!(text(&parse(stored.as_bytes()).unwrap()).unwrap(), stored);
         }

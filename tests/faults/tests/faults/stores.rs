@@ -116,6 +116,11 @@ fn the_stores_of_the_release_0_4_open_whole_after_a_power_cut() -> Result<()> {
     opens_whole_after_a_power_cut("f2beb3b", 9, 60)
 }
 
+#[test]
+fn the_stores_of_the_release_0_5_open_whole_after_a_power_cut() -> Result<()> {
+    opens_whole_after_a_power_cut("2d70453", 9, 60)
+}
+
 /// A power cut left these stores, so most of their contents are only in SQLite's write-ahead logs.
 fn opens_whole_after_a_power_cut(commit: &'static str, version: u64, events: usize) -> Result<()> {
     // Their fence devices have addresses, and the daemons check them. A thread without a network keeps that from real
@@ -163,7 +168,8 @@ fn keeps_versions(cluster: &Cluster, host: u32, stored: &Path, config_version: u
 fn the_stores_of_the_releases_have_the_tpm_the_snapshot_and_its_disk() -> Result<()> {
     has_local_state("2dcd898", "web3.s1").context("0.2.0")?;
     has_local_state("885c742", "web3.before").context("0.3.0")?;
-    has_local_state("f2beb3b", "web3.before").context("0.4.0")
+    has_local_state("f2beb3b", "web3.before").context("0.4.0")?;
+    has_local_state("2d70453", "web3.before").context("0.5.0")
 }
 
 fn has_local_state(commit: &str, overlay: &str) -> Result<()> {
