@@ -110,6 +110,6 @@ pub(super) fn mixed(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
     set_ride_out(cluster, first, "30s")?;
     cut_off(cluster, "h1", REPORTED, rides_out)?;
-    cut_off(cluster, "h3", "10s", |_| Ok(()))?;
+    cut_off(cluster, "h3", REPORTED, rides_out)?;
     shows(first, EVENTS, "h3 has been reset by its own watchdog: h1 has waited")
 }
