@@ -23,7 +23,8 @@ const VARYING: &[&str] = &[
 ];
 
 /// Fields with sentences for people, which each version may reword, and the snapshot, which only Belay reads.
-const PROSE: &[&str] = &["detail", "fix", "obstacle", "reason", "snapshot", "text", "unprotected", "waiting"];
+const PROSE: &[&str] =
+    &["detail", "fix", "obstacle", "reason", "snapshot", "text", "unprotected", "waiting", "warnings"];
 
 const WEEKDAYS: [&str; 7] = ["Mon ", "Tue ", "Wed ", "Thu ", "Fri ", "Sat ", "Sun "];
 
