@@ -70,11 +70,12 @@ pub(crate) fn move_service(cluster: &Cluster, through: &Host, to: &str) -> Resul
     Ok(())
 }
 
-/// The ids and texts of all events that a host has.
+/// What identifies each event that a host has. That excludes its text: a daemon that catches up from a snapshot words
+/// the recent events again.
 fn events(host: &Host) -> Result<Vec<Value>> {
     let read = |line| {
         let event: Value = serde_json::from_str(line)?;
-        Ok(serde_json::json!([event["id"], event["text"]]))
+        Ok(Value::from_iter(["id", "time", "kind", "node", "service", "cause"].map(|field| event[field].clone())))
     };
     must(host, "belay events --last 5000 --json")?.lines().map(read).collect()
 }
