@@ -43,8 +43,8 @@ fn prepare(site: &Site, Round { vm, source, operation, .. }: &Round) -> Result<(
     let (lab, host) = (&site.cluster.lab, &site.hosts()[*source]);
     if *operation == Operation::Upgrade {
         package_files("debug")?.iter().try_for_each(|package| lab.share(package))?;
-        // The VM stays where it is, because the last release takes the migration of such a VM for an edit.
-    } else if operation.needs_new_vm() {
+    }
+    if operation.needs_new_vm() {
         site.cluster.watch.migrating(vm);
         host.must(&twins::shell(vm, "create q35 && virsh start $VM && belay vm add $VM --yes && belay wait"))?;
     } else {
@@ -146,7 +146,7 @@ fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excu
         excused.guests.insert(vm.clone());
     }
     let Overlap::Fault(fault, victim) = round.overlap else { return excused };
-    if fault.may_cost_host(lasted) || round.is_mixed && !lasted.is_zero() && !fault.time().is_zero() {
+    if fault.may_cost_host(lasted) {
         excused.lost_hosts.insert(victim);
         // Of two hosts that are cut off from each other, either may win the tie.
         if site.setup == Setup::Pair && matches!(fault, Fault::Cable(_) | Fault::CableAndSlowBmc(_)) {

@@ -20,7 +20,7 @@ pub(super) struct Round {
     pub(super) operation: Operation,
     pub(super) overlap: Overlap,
     pub(super) moment: Moment,
-    /// Some host may still run the last release, which gives a lost host no time to return.
+    /// Some host may still run the last release.
     pub(super) is_mixed: bool,
 }
 
