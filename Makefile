@@ -104,7 +104,7 @@ debian-testing: ## the part of it that finds a Rust on Debian testing, and plays
 	tests/lab/system $(TESTING)
 # Its systemd no longer boots with the old control groups, which this machine may have.
 	BELAY_LAB_SYSTEM=$(TESTING) SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 tests/run --piece libvirt-tools
-machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs nfs-locks:linux nfs-locks:ganesha witness storage:lvm storage:drbd patch-ceph rbd-witness
+machines: MACHINES ?= drivers watchdog:i6300esb watchdog:iTCO_wdt paused apparmor reservations nfs nfs-locks:linux nfs-locks:ganesha nfs-owner witness storage:lvm storage:drbd patch-ceph rbd-witness
 machines: MACHINES_13 ?= storage:lvm gfs2 kvm
 machines: ## emulated machines with KVM, watchdogs, AppArmor, GFS2, SCSI reservations, NFS, the witness, LVM and DRBD (slow; CI does not run it)
 ## MACHINES: the tests on the Debian of this machine. MACHINES_13: those on Debian 13

@@ -28,6 +28,7 @@ mod emulators;
 mod essential_files;
 mod file_watch;
 mod hardware;
+mod image_access;
 mod image_locks;
 mod interrupted_starts;
 mod left_images;
@@ -138,6 +139,7 @@ fn run(options: &Options) -> anyhow::Result<()> {
     watch::start(Arc::clone(&domains), reaper);
     let link = ConnectionManager::start(&options.uri, Arc::clone(&domains), Arc::clone(&output));
     storage::start(&domains, &link);
+    image_access::start(&options.uri, &domains);
     let cannot_migrate = embed_root(&options.uri).map(|_| {
         "an embedded hypervisor cannot migrate: libvirt allows one in a process, and has no way to another; stop the \
          domain here and start it there"

@@ -3,8 +3,8 @@
 //! Only the exit of the process proves the stop, whatever libvirt says. If the domain has migrated meanwhile, the
 //! answer is `NothingToStop` rather than `Stopped`, because it is running on another host.
 //!
-//! The answer also waits for libvirt to clean up, because that hands the images back to root. If the VM had started on
-//! another host by then, its guest could no longer write to an image on NFS.
+//! The answer also waits for libvirt to clean up, which changes the owner of the images. libvirt would hang if the
+//! cluster stopped their NFS service first, and on storage without ACLs `image_access` can only repair a late change.
 //!
 //! A paused or suspended guest cannot shut down, so it is resumed or woken first; otherwise it would lose its unsaved
 //! data. libvirt passes no shutdown request to a migrating guest, so an outgoing migration is cancelled first. A save,
@@ -107,7 +107,7 @@ fn wait_for_clean_up(open_call: &Arc<OpenCall>, active: Arc<Active>, name: &str)
         let _ = done.send(());
     });
     if is_done.recv_timeout(at_most).is_err() {
-        log!("warning: libvirt has not yet cleaned up after {name}, and may still change the owner of its images");
+        log!("warning: libvirt has not yet cleaned up after {name}");
     }
 }
 

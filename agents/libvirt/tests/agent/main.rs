@@ -13,6 +13,7 @@ mod foreign_jobs;
 mod guest;
 mod guest_events;
 mod hang;
+mod image_access;
 mod image_locks;
 mod left_images;
 mod libvirtd;

@@ -13,7 +13,7 @@ case "$1 $2" in
 esac
 END"#;
 
-/// On NFS, a guest can no longer write to an image that its former host hands back to root.
+/// On NFS without ACLs, a guest gets I/O errors if its former host hands its image back to root.
 pub(super) fn are_restored_before_the_next_start(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::hand_written(cluster, "late1", 20)?);
     vm.add(first, "")?;
