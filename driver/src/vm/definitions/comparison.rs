@@ -77,6 +77,11 @@ impl Definitions {
         // A definition that this host should not have is removed, unless libvirt would delete something of value with
         // it, such as a saved state.
         let is_stale = domain.persistent.is_some() && !stored.define && domain.extras(stored.lists_are_old).is_none();
+        // Undefined, a second copy would be transient, and libvirt would delete its TPM when it ends. On shared storage
+        // that is also the TPM of the copy that survives.
+        if is_stale && domain.running.is_some() && !assigned.mine {
+            return Next::Nothing;
+        }
         if is_stale && (stored.in_file || stored.text.is_some()) {
             return Next::Call(CallKind::Undefine { name: name.name().to_owned(), lists: stored.lists_are_old });
         }

@@ -134,6 +134,17 @@ fn memory(text: &str) -> u32 {
 }
 
 #[test]
+fn a_second_copy_stays_defined_until_it_has_ended() {
+    let mut host = Host::idle();
+    (host.libvirt.persistent, host.libvirt.running) = (Some(written(1)), Some(written(1)));
+    host.definitions.redefined("web1");
+    assert_eq!(host.does(), [""; 0], "libvirt would delete its TPM when it is killed");
+    host.libvirt.running = None;
+    host.definitions.redefined("web1");
+    assert_eq!(host.does(), ["undefines"]);
+}
+
+#[test]
 fn the_definition_that_the_cluster_took_is_dropped_from_libvirt() {
     let mut host = Host::new();
     host.defined(xml(1));
