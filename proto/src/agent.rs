@@ -61,7 +61,8 @@ pub enum CallKind {
         name: String,
         /// The guest's time to shut down, in milliseconds.
         grace_ms: u64,
-        /// Whether to destroy the guest after that time (`no_kill` unset). Otherwise the call fails.
+        /// Whether to destroy the guest after that time (`no_kill` unset). Otherwise the call fails, or, with a grace
+        /// of 0, the agent kills the process without libvirt and lets it write nothing more.
         destroy: bool,
     },
     /// Resume a guest that QEMU paused because a disk failed, unless the storage is still full. QEMU repeats the

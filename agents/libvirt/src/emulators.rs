@@ -73,6 +73,17 @@ impl Emulators {
         files.filter(wanted).filter_map(|path| self.read(&path)).collect()
     }
 
+    /// The swtpm process of a domain. Its pid file has a shortened name, but its arguments name the domain's log.
+    pub(crate) fn tpm(&self, name: &str) -> Option<Pidfd> {
+        let log = format!("/{name}-swtpm.log");
+        let files = fs::read_dir(self.run_dir.as_deref()?.join("swtpm")).ok()?.flatten().map(|entry| entry.path());
+        files.filter(|file| file.extension().is_some_and(|ending| ending == "pid")).find_map(|file| {
+            let process = Pidfd::open(fs::read_to_string(file).ok()?.trim().parse::<u32>().ok()?).ok()?;
+            let arguments = fs::read(format!("/proc/{}/cmdline", process.pid())).ok()?;
+            arguments.split(|byte| *byte == 0).any(|argument| argument.ends_with(log.as_bytes())).then_some(process)
+        })
+    }
+
     /// libvirt's status file of a running domain. It includes the devices that were hot-plugged since the start.
     pub(crate) fn status(&self, name: &str) -> Option<String> {
         fs::read_to_string(self.run_dir.as_deref()?.join(format!("{name}.xml"))).ok()

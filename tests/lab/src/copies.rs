@@ -141,6 +141,13 @@ impl Watch {
         lock(&self.seen).violations.clone()
     }
 
+    /// Forgets that a VM has run twice, after a test has started the second copy on purpose.
+    pub fn excuse(&self, vm: &str) {
+        let mut seen = lock(&self.seen);
+        seen.violations.retain(|line| !line.starts_with(&format!("{vm} runs on ")));
+        seen.most.remove(vm);
+    }
+
     /// How often it has read the process table.
     #[must_use]
     pub fn samples(&self) -> u64 {

@@ -12,6 +12,7 @@ mod faults;
 mod guest;
 mod guest_pause;
 mod hung_image;
+mod kill;
 mod list;
 mod migrate;
 mod needs;
@@ -35,6 +36,9 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::List => list::list(context, open_call),
         CallKind::Start { name, xml, local_state } => {
             start::start(context, open_call, &start::Vm { name, xml, local_state })
+        }
+        CallKind::Stop { name, grace_ms: 0, destroy: false } if context.domains.sees_processes() => {
+            kill::kill(context, open_call, name)
         }
         CallKind::Stop { name, grace_ms, destroy } => stop::stop(context, open_call, name, *grace_ms, *destroy),
         CallKind::Resume { name } => guest_pause::resume(context, open_call, name),

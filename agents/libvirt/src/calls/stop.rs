@@ -32,15 +32,14 @@ use std::time::{Duration, Instant};
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 /// How often to recheck a guest that was paused or suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
-/// How long the process may take to exit after libvirt has destroyed the domain.
-const EXIT_WITHIN: Duration = Duration::from_secs(5);
+/// How long the process may take to exit after it has been killed.
+pub(super) const EXIT_WITHIN: Duration = Duration::from_secs(5);
 /// How long libvirt may take to clean up after the process has exited. After that, the VM's downtime weighs more.
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(30);
 const CLEAN_UP_POLL: Duration = Duration::from_millis(20);
 
 /// Asks the guest to shut down, and waits up to `grace_ms`. If it is still running then, or is unable to shut down, the
-/// domain is forced off if `destroy` is set, and the call fails otherwise. A `grace_ms` of 0 forces it off at once,
-/// regardless of `destroy`.
+/// domain is forced off if `destroy` is set, and the call fails otherwise. A `grace_ms` of 0 forces it off at once.
 pub(super) fn stop(
     context: &Context,
     open_call: &Arc<OpenCall>,
@@ -192,22 +191,28 @@ impl Stop<'_> {
         }
     }
 
-    /// The answer once the process has exited. It is `Stopped` only if the reason rules out that the guest is running
-    /// on another host.
     fn answer_after_exit(&self, destroyed: bool) -> Answer {
-        match self.session.context.domains.stop_reason_since(
-            &self.active.uuid,
-            self.began,
-            self.session.open_call.left(),
-        ) {
-            Some(GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) => Answer::Stopped { destroyed },
-            Some(GoneReason::Migrated | GoneReason::Interrupted | GoneReason::Halted | GoneReason::Missing) | None => {
-                Answer::NothingToStop
-            }
-        }
+        answer_after_exit(self.session.context, self.session.open_call, &self.active.uuid, self.began, destroyed)
     }
 
     fn gone_within(&self, at_most: Duration) -> bool {
         self.session.context.domains.wait_gone(&self.active.uuid, self.process.as_deref(), at_most)
+    }
+}
+
+/// The answer once the process has exited. It is `Stopped` only if the reason rules out that the guest is running on
+/// another host.
+pub(super) fn answer_after_exit(
+    context: &Context,
+    open_call: &OpenCall,
+    uuid: &str,
+    began: Instant,
+    destroyed: bool,
+) -> Answer {
+    match context.domains.stop_reason_since(uuid, began, open_call.left()) {
+        Some(GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved) => Answer::Stopped { destroyed },
+        Some(GoneReason::Migrated | GoneReason::Interrupted | GoneReason::Halted | GoneReason::Missing) | None => {
+            Answer::NothingToStop
+        }
     }
 }

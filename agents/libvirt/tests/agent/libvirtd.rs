@@ -253,6 +253,40 @@ fn while_libvirtd_hangs_calls_end_at_their_deadline_and_no_guest_looks_stopped()
 }
 
 #[test]
+fn a_domain_and_its_tpm_are_killed_while_libvirtd_hangs_or_is_gone() {
+    let hypervisor = Embedded::new();
+    let mut host = Host::new(&hypervisor, "belay-a");
+    let mut agent = host.agent();
+    let tpm = "<tpm model='tpm-tis'><backend type='emulator' version='2.0'/></tpm></devices>";
+    let pids = ["web1", "web2"]
+        .map(|name| agent.start_domain(name, &hypervisor.definition(name, Guest::Idle).replace("</devices>", tpm)));
+    let read = host.inside("sh").args(["-c", "cat /run/libvirt/qemu/swtpm/*-web1-swtpm.pid"]).output();
+    let swtpm: u32 = String::from_utf8_lossy(&read.expect("sh runs").stdout).trim().parse().expect("a process id");
+    let runs = |pid: u32| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|arguments| !arguments.is_empty());
+
+    // Only SIGKILL ends a stopped process, so neither gets a chance to write.
+    kill(pids[0], "STOP");
+    kill(swtpm, "STOP");
+    host.signal("STOP");
+    let call = agent.send(stop("web1", 0, false), Duration::from_secs(30));
+    let answer = agent.answer(call);
+    assert!(matches!(answer, Ok(Answer::Stopped { destroyed: true } | Answer::NothingToStop)), "{answer:?}");
+    assert_eq!(pids.map(runs), [false, true]);
+    crate::agent::wait_until("the end of swtpm", || !runs(swtpm));
+
+    host.kill_daemon();
+    agent.expect("disconnection", disconnected);
+    assert!(agent.call(stop("web2", 0, false)).is_ok() && !runs(pids[1]));
+    assert_eq!(agent.call(stop("web2", 0, false)), Ok(Answer::NothingToStop));
+
+    host.start_daemon();
+    agent.expect("connection", connected);
+    assert!(agent.complete_list().is_empty());
+    let state = format!("/var/lib/libvirt/swtpm/{}/tpm2/tpm2-00.permall", crate::guest::uuid("web1"));
+    assert!(host.inside("test").args(["-s", &state]).status().expect("it runs").success(), "the TPM is gone");
+}
+
+#[test]
 fn a_libvirtd_that_is_slow_for_each_list_counts_as_answering_from_the_second_on() {
     let hypervisor = Embedded::new();
     let host = Host::new(&hypervisor, "belay-a");

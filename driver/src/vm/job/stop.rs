@@ -7,13 +7,13 @@
 
 use super::context::{JobContext, JobState, WAITING};
 use super::start::{failed, started};
-use super::{Backoff, DROPPED, Input, JobEnd, Presence};
+use super::{Backoff, DROPPED, Input, JobEnd, Kind, Presence};
 use crate::Moment;
 use crate::vm::{Reply, unexpected_answer};
 use belay_engine::mutant::{self, Mutant};
-use belay_proto::Span;
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::entry::WorkOutcome;
+use belay_proto::{ServiceName, Span};
 use std::time::Duration;
 
 /// The timeout for all attempts together, as a multiple of the VM's `stop_timeout`.
@@ -26,8 +26,8 @@ const TOTAL_LIMIT_MIN: Duration = Duration::from_secs(15);
 pub(super) enum Goal {
     /// Shuts the guest down. Destroys it after `stop_timeout`, unless the configuration forbids it.
     ShutDown,
-    /// Destroys a copy that must not run here. There is no timeout, because the copy may share its disks with the
-    /// owner's VM.
+    /// Kills a copy that must not run here, without libvirt's help and without a timeout, because the copy may share its
+    /// disks with the owner's VM.
     DestroyStray,
     /// Undoes a start that has timed out with this error.
     ///
@@ -57,6 +57,8 @@ pub(super) struct Stop {
     reported: bool,
     /// Whether any attempt may have reached the guest.
     may_be_delivered: bool,
+    /// Whether the last attempt has failed, and left the domain running.
+    has_survived: bool,
     backoff: Backoff,
     stage: Stage,
 }
@@ -68,6 +70,7 @@ impl Stop {
             began: Moment::default(),
             reported: false,
             may_be_delivered: false,
+            has_survived: false,
             backoff: Backoff::default(),
             stage: Stage::WaitsForSlot,
         }
@@ -126,10 +129,25 @@ impl Stop {
             Goal::ShutDown => (grace(state).saturating_sub(context.now.since(self.began)), true),
             Goal::DestroyStray | Goal::UndoStart(_) => (Duration::ZERO, true),
         };
+        // Without a grace period and without `destroy`, the agent kills the process itself.
+        let destroy = destroy && !(grace_left.is_zero() && self.bypasses_libvirt(state, context));
         self.stage = Stage::CallsStop;
         let what = CallKind::Stop { name: state.domain(), grace_ms: Span::from(grace_left).0, destroy };
         state.call_agent(context, what, grace_left + context.settings.slack);
         WAITING
+    }
+
+    /// Whether to force the domain off without libvirt. That loses what QEMU has cached, so except for a stray copy it is
+    /// the last resort. It is not for an ordinary stop, whose guest may work and may never have been asked to shut down.
+    fn bypasses_libvirt(&self, state: &JobState, context: &JobContext<'_>) -> bool {
+        let must_end = state.task.id.kind == Kind::HandOver || context.guests.cannot_shut_down(&state.task.id.service);
+        context.settings.kind == ServiceName::VM
+            && match self.goal {
+                Goal::DestroyStray => true,
+                Goal::ShutDown => must_end && self.has_survived,
+                // Only libvirt can end a start that has no process yet.
+                Goal::UndoStart(_) => false,
+            }
     }
 
     /// The job's result once the domain is known not to be running here.
@@ -149,7 +167,9 @@ impl Stop {
         reply: Reply,
     ) -> Option<JobEnd> {
         let spent = context.now.since(self.began);
-        match (&self.goal, state.presence(reply)) {
+        let presence = state.presence(reply);
+        self.has_survived = matches!(presence, Presence::Running(_));
+        match (&self.goal, presence) {
             (Goal::UndoStart(_), Presence::Running(pid)) => return Some(started(pid)),
             // Absence proves nothing here, because a pending start call may still create the domain. Only a successful
             // stop completes the undo.
@@ -157,9 +177,11 @@ impl Stop {
             // The call failed, so the driver does not know why the domain is gone.
             (_, Presence::Absent) => return Some(self.stopped(WorkOutcome::NothingToStop)),
             // No attempt has reached libvirt, so the guest is untouched and the cluster can withdraw the stop. A host
-            // that is shutting down keeps trying instead, because its shutdown would otherwise kill the guest.
+            // that is shutting down keeps trying instead, because its shutdown would otherwise kill the guest. So does
+            // one that is handing over.
             (Goal::ShutDown, _)
                 if context.assignments.withdraws_stops
+                    && state.task.id.kind != Kind::HandOver
                     && !self.may_be_delivered
                     && spent >= TOTAL_LIMIT_MIN
                     && context.shuts_down_since.is_none() =>

@@ -53,6 +53,33 @@ fn an_undelivered_stop_is_retried_for_its_whole_time_unless_the_cluster_can_with
 }
 
 #[test]
+fn a_stray_is_killed_without_libvirt() {
+    let mut host = Host::new();
+    host.list(vec![WorkKind::StopStray(service_work("web1", 1))]);
+    host.expect("kill web1", ok(Answer::Stopped { destroyed: true }));
+    assert_eq!(host.reported(), ["web1 1 StrayStopped"]);
+}
+
+#[test]
+fn without_libvirt_only_a_hand_over_kills_a_guest_and_only_after_its_time() {
+    for hands_over in [true, false] {
+        let mut host = Host::new();
+        (host.assignments.hands_over, host.assignments.withdraws_stops) = (hands_over, true);
+        host.list(vec![stop("web1", 1)]);
+        let mut killed = None;
+        for second in 0..25 {
+            while !host.calls.is_empty() && killed.is_none() {
+                let (id, what) = host.called();
+                killed = (what == "kill web1").then_some(second);
+                host.answer_to(id, if what == "list" { seen(&["web1"]) } else { fails(FaultKind::NotDelivered) });
+            }
+            host.wait(seconds(1));
+        }
+        assert_eq!(killed.map(|second| second >= 10), hands_over.then_some(true), "{killed:?}");
+    }
+}
+
+#[test]
 fn a_failed_migration_is_cancelled_before_it_is_reported() {
     for kind in [FaultKind::Failed, FaultKind::Deadline] {
         let mut host = Host::new();

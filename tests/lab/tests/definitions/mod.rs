@@ -5,6 +5,7 @@ mod left_images;
 mod new_vms;
 mod one_disk;
 mod owners;
+mod second_copy;
 
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -29,6 +30,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("networks and pools are ready before a start", new_vms::get_networks_and_pools)
         .scene("a copied definition does not start on the disk of a running VM", one_disk::copied_definition)
         .scene("a VM starts elsewhere only when libvirt has cleaned up", owners::are_restored_before_the_next_start)
+        .scene("a second copy is killed while libvirt is stopped", second_copy::is_killed_without_libvirt)
         .scene("a revert to a snapshot is no crash, and a renamed VM keeps its snapshots", changes::revert_and_rename)
         .scene("a migration right after a snapshot takes it along", changes::snapshot_and_migrate)
         .scene("libvirt keeps a running VM whose definition finds no room", changes::full_disk)

@@ -270,17 +270,20 @@ impl Sim {
         );
     }
 
+    /// Without a grace period and without `destroy`, the agent kills the process itself, and needs no libvirt.
     pub(crate) fn call_stop(&mut self, host: NodeId, name: &str, grace: u64, destroy: bool, caller: Caller) {
-        if self.libvirt_is_stopped(host) {
+        let kills = grace == 0 && !destroy;
+        if !kills && self.libvirt_is_stopped(host) {
             return self.failed(host, 5, &caller, FaultKind::NotDelivered, "there is no connection to libvirt");
         }
         if let Some(h) = self.hosts.get_mut(&host) {
             h.hypervisor.asked_to_stop.insert(name.to_owned());
         }
-        if self.silent(host, &caller) {
+        if !kills && self.silent(host, &caller) {
             return;
         }
         if let Some(h) = self.hosts.get_mut(&host)
+            && !kills
             && matches!(h.hypervisor.ongoing.get(name), Some(OngoingCall::Starting(_)))
         {
             h.hypervisor.ongoing.remove(name);
@@ -314,7 +317,7 @@ impl Sim {
         } || guest > grace
             || stays_in_migration
             || matches!(self.hung(host, name), Some(Hung::Guest | Hung::Qemu));
-        if ignores_shutdown && !destroy {
+        if ignores_shutdown && !destroy && !kills {
             return self.failed(host, grace, &caller, FaultKind::Failed, "the guest did not shut down");
         }
         let hangs = self.hangs(host, &caller);
