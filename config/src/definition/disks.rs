@@ -149,7 +149,9 @@ fn renamed_disk<'a, 'i>(devices: Node<'a, 'i>, changed: &KnownDisk, known: &[Kno
     // If the domain had the image under two names, or still has it, the other one is no renamed disk.
     let is_shared =
         |other: &KnownDisk| other.target != changed.target && [&other.was, &other.now].contains(&&changed.was);
-    if left.is_empty() || now.is_empty() || known.iter().any(is_shared) {
+    // If the definition has the new image already, the old one is a further disk.
+    let has_new_image = children(devices, "disk").any(|node| source_name(&disk(node)) == *now);
+    if left.is_empty() || now.is_empty() || has_new_image || known.iter().any(is_shared) {
         return None;
     }
     children(devices, "disk").find(|node| disk(*node).writable && source_name(&disk(*node)) == *left)
@@ -300,6 +302,8 @@ mod tests {
             assert_eq!(with_known_disks(&raw, &known), Some(renamed(names, ".snap")));
             assert_eq!(with_known_disks_by_name(&raw, &known), None);
         }
+        let both = domain(&[file("vda", "/a.snap"), file("vdc", "/a")]);
+        assert_eq!(with_known_disks(&both, &known), None, "the old image is a further disk");
         let read_only = file("sda", "/a").replace("<target", "<readonly/><target");
         assert_eq!(with_known_disks(&domain(&[read_only]), &known), None, "a look at the old image");
     }
