@@ -86,7 +86,7 @@ impl LocalStateReports {
                     continue;
                 }
                 let (key, report) = ((name.clone(), *part), (assigned.epoch, carried.clone()));
-                if content(own.carried.get(part)) == content(carried.as_ref()) {
+                if is_same(own.carried.get(part), carried.as_ref()) {
                     self.reported.remove(&key);
                 } else if self.reported.get(&key) != Some(&report) {
                     self.reported.insert(key, report);
@@ -165,9 +165,10 @@ fn is_authoritative(
     }
 }
 
-/// A part without its time. That changes at every start, when libvirt sets the owner of the file.
-fn content(item: Option<&LocalStateItem>) -> Option<LocalStateItem> {
-    item.map(|item| LocalStateItem { changed: None, ..item.clone() })
+/// Whether the cluster's copy needs no update. A file that was only written again needs none, unless the copy has no time.
+fn is_same(known: Option<&LocalStateItem>, own: Option<&LocalStateItem>) -> bool {
+    let content = |item: &LocalStateItem| (item.files.clone(), item.storage.clone(), item.changed.is_some());
+    known.map(content) == own.map(content)
 }
 
 fn migrates(assigned: &Assigned) -> bool {

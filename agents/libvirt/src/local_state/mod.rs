@@ -319,7 +319,7 @@ impl LocalStateFiles {
             Ok(files) if files.is_empty() => None,
             files => Some(files.and_then(|files| pack(&files))),
         };
-        self.report(name, &mut known, part, carried.map(|files| LocalStateItem::new(files)));
+        self.report(name, &mut known, part, carried.map(LocalStateItem::new));
     }
 
     fn report(&self, name: &str, known: &mut Known, part: Part, carried: Option<LocalStateItem>) {

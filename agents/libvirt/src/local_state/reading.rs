@@ -40,10 +40,10 @@ pub(super) struct Seen {
     pub(super) files: Result<Files, String>,
 }
 
-/// When a file last changed. Unlike its modification time, that is recent for an old file that an administrator has put
-/// back. An empty file is what a power cut can leave of a new one, so it counts as older than any other.
+/// When a file was last written. An empty file is what a power cut can leave of a new one, so it counts as older than
+/// any other.
 pub(super) fn changed(file: &Metadata) -> Option<Timestamp> {
-    let millis = file.ctime().checked_mul(1000)?.checked_add(file.ctime_nsec() / 1_000_000)?;
+    let millis = file.mtime().checked_mul(1000)?.checked_add(file.mtime_nsec() / 1_000_000)?;
     Some(Timestamp(if file.len() == 0 { 0 } else { u64::try_from(millis).ok()? }))
 }
 

@@ -276,7 +276,7 @@ mod tests {
         let host = Host::new();
         for (own, age_of_copy, wanted) in [("restored", 0, "keys"), ("", 1, "keys"), ("newer", 1, "newer")] {
             host.write(&tpm(), own);
-            let written = host.path(&tpm()).metadata().expect("a file").ctime().unsigned_abs() * 1000;
+            let written = host.path(&tpm()).metadata().expect("a file").mtime().unsigned_abs() * 1000;
             let mut had = LocalState { ran_here: true, ran_on: None, ..from_node1() };
             let changed = belay_proto::Timestamp(written + 1000 - age_of_copy * 2000);
             had.carried.values_mut().for_each(|carried| carried.changed = Some(changed));
