@@ -7,8 +7,11 @@
 
 use belay_agent_libvirt::emulator::{embed_root, identity, run_dir};
 use belay_system::process::Pidfd;
+use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -78,9 +81,15 @@ impl Emulators {
         let log = format!("/{name}-swtpm.log");
         let files = fs::read_dir(self.run_dir.as_deref()?.join("swtpm")).ok()?.flatten().map(|entry| entry.path());
         files.filter(|file| file.extension().is_some_and(|ending| ending == "pid")).find_map(|file| {
-            let process = Pidfd::open(fs::read_to_string(file).ok()?.trim().parse::<u32>().ok()?).ok()?;
+            // QEMU's user can write to this directory, so the file may be a FIFO or a link to an endless device.
+            let file = fs::File::options().read(true).custom_flags(O_NONBLOCK | O_NOFOLLOW).open(file).ok()?;
+            let process = Pidfd::open(io::read_to_string(file.take(32)).ok()?.trim().parse::<u32>().ok()?).ok()?;
             let arguments = fs::read(format!("/proc/{}/cmdline", process.pid())).ok()?;
-            arguments.split(|byte| *byte == 0).any(|argument| argument.ends_with(log.as_bytes())).then_some(process)
+            // A log level may follow after a comma.
+            arguments
+                .split(|byte| [0, b','].contains(byte))
+                .any(|argument| argument.ends_with(log.as_bytes()))
+                .then_some(process)
         })
     }
 
@@ -149,7 +158,6 @@ fn in_file_name(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::io::Read;
     use std::process::{Command, Stdio};
 
     const UUID: &str = "11111111-2222-3333-4444-555555555555";
@@ -196,6 +204,15 @@ mod tests {
             fs::write(run.join("web1.xml"), format!("<!-- -->\n<domstatus state={state} pid='7'>"))?;
             assert_eq!(emulators.has_ceased_to_run("web1"), noted);
         }
+        Ok(())
+    }
+
+    #[test]
+    fn a_fifo_among_the_pid_files_of_swtpm_blocks_nothing() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        fs::create_dir_all(dir.path().join("run/qemu/swtpm"))?;
+        nix::unistd::mkfifo(&dir.path().join("run/qemu/swtpm/planted.pid"), nix::sys::stat::Mode::S_IRWXU)?;
+        assert!(Emulators::of(&format!("qemu:///embed?root={}", dir.path().display())).tpm("web1").is_none());
         Ok(())
     }
 

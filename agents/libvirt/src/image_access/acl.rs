@@ -99,7 +99,9 @@ impl Nfs4 {
     }
 
     fn allows(&self, user: u32) -> bool {
-        let first = self.0.iter().find(|entry| entry.flags == 0 && entry.who == user.to_string().as_bytes());
+        // Linux's server may first deny the user a right that does not matter here, such as to execute.
+        let mut own = self.0.iter().filter(|entry| entry.flags == 0 && entry.who == user.to_string().as_bytes());
+        let first = own.find(|entry| entry.rights & Self::DATA != 0);
         first.is_some_and(|entry| entry.kind == Self::ALLOW && entry.rights & Self::DATA == Self::DATA)
     }
 
