@@ -8,7 +8,8 @@ use crate::local_state::definition_in;
 use crate::paths::StorageProber;
 use crate::qcow2::is_based_on;
 use belay_config::definition::{Drive, Location, Switch, ready_block_jobs};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
 
 /// Whether QEMU may use other images than libvirt names. `written` must have been read before `status`, from which
 /// `drives` come.
@@ -30,12 +31,15 @@ pub(crate) fn are_in_doubt(paths: &StorageProber, written: &[PathBuf], status: &
 /// The switches that QEMU may have made without a trace in the status file: to an overlay that it has open for writing,
 /// or to the target of a block job that is ready to pivot. That is enough to hold up a start, but not to choose an image.
 pub(crate) fn possible_switches(paths: &StorageProber, written: &[PathBuf], status: &str) -> Vec<Switch> {
-    let jobs = definition_in(status).map(ready_block_jobs).unwrap_or_default();
-    let pivots = jobs
-        .into_iter()
-        .filter(|(_, (path, _))| path.starts_with('/'))
-        .map(|(target, (path, format))| Switch { target, path, format: format.unwrap_or_default(), is_overlay: false });
-    let unknown = unmentioned(written, status);
+    let mut domain = definition_in(status).unwrap_or_default().to_owned();
+    if status.contains("state='pivoting'") {
+        // libvirt 9 saves the last step of a pivot in this form, and cannot load that file again.
+        domain = domain.replace(" job=''", " ready='pivot'");
+    }
+    let jobs = ready_block_jobs(&domain).into_iter().filter(|(_, (path, _))| path.starts_with('/'));
+    let pivots = jobs.map(|(target, (path, format))| Switch { target, path, format: format.unwrap_or_default() });
+    // The files of a backup are overlays too, and libvirt takes no snapshot meanwhile.
+    let unknown = if status.contains("<domainbackup") { Vec::new() } else { unmentioned(written, status) };
     let snapshots = Drive::all(status).into_iter().filter(|drive| drive.writable).filter_map(|drive| {
         let base = drive.path()?;
         let is_overlay = |file: &&PathBuf| {
@@ -43,7 +47,7 @@ pub(crate) fn possible_switches(paths: &StorageProber, written: &[PathBuf], stat
             paths.with_timeout(file, move || is_based_on(&prober, &image, &base)) == Some(true)
         };
         let path = unknown.iter().find(is_overlay)?.to_str()?.to_owned();
-        Some(Switch { target: drive.target, path, format: "qcow2".to_owned(), is_overlay: true })
+        Some(Switch { target: drive.target, path, format: "qcow2".to_owned() })
     });
     snapshots.chain(pivots).collect()
 }
@@ -56,12 +60,33 @@ pub(crate) fn apply(switch: &Switch, drives: &mut Vec<Drive>) {
     drives.push(new);
 }
 
+/// Whether a switch that QEMU claims is one at all: to a file that it has open for writing, and that is no disk already.
+/// A compromised QEMU could otherwise have its raw disk taken for a qcow2 image, with any backing file.
+pub(crate) fn is_real(paths: &StorageProber, written: &[PathBuf], drives: &[Drive], switch: &Switch) -> bool {
+    let mut disks = drives.iter().filter(|drive| drive.writable).filter_map(Drive::path);
+    position(paths, written, &switch.path)
+        .is_some_and(|new| disks.all(|disk| position(paths, written, disk) != Some(new)))
+}
+
+/// Whether QEMU has no more power over the path of the new image than over that of the old one, because only root can
+/// change the directories in which they differ. Otherwise it could have made the file, and replace it by a symlink.
+pub(crate) fn is_trustworthy(paths: &StorageProber, drives: &[Drive], switch: &Switch) -> bool {
+    let old = drives.iter().find(|drive| drive.writable && drive.target == switch.target).and_then(Drive::path);
+    let (old, new) = (PathBuf::from(old.unwrap_or("/")), PathBuf::from(&switch.path));
+    let is_roots = |folder: &Path| folder.metadata().is_ok_and(|it| it.uid() == 0 && it.mode() & 0o022 == 0);
+    let check = move || {
+        new.components().all(|part| part != Component::ParentDir)
+            && new.ancestors().skip(1).take_while(|folder| !old.starts_with(folder)).all(is_roots)
+    };
+    paths.with_timeout(Path::new(&switch.path), check) == Some(true)
+}
+
 /// Finds the open file that has this path in a definition. If its storage hangs, the file name has to do.
-pub(crate) fn position(paths: &StorageProber, open: &[PathBuf], path: &str) -> Option<usize> {
+fn position(paths: &StorageProber, open: &[PathBuf], path: &str) -> Option<usize> {
     let (path, owned_path) = (Path::new(path), PathBuf::from(path));
     open.iter().position(|file| file == path).or_else(|| {
-        match paths.with_timeout(path, move || owned_path.canonicalize().ok()).flatten() {
-            Some(real) => open.iter().position(|file| *file == real),
+        match paths.with_timeout(path, move || owned_path.canonicalize().ok()) {
+            Some(real) => open.iter().position(|file| Some(file) == real.as_ref()),
             None => open.iter().position(|file| file.file_name() == path.file_name()),
         }
     })
@@ -86,6 +111,18 @@ mod tests {
         );
         let written = Vec::from_iter(written.iter().map(PathBuf::from));
         are_in_doubt(&StorageProber::default(), &written, &status, &Drive::all(&status))
+    }
+
+    #[test]
+    fn qemu_cannot_claim_a_file_that_it_does_not_write_or_that_it_may_have_planted() {
+        let drives =
+            Drive::all("<domain><devices><disk><source file='/vm/a'/><target dev='vda'/></disk></devices></domain>");
+        let (paths, written) = (StorageProber::default(), ["/vm/a", "/vm/b", "/tmp/b", "/usr/b"].map(PathBuf::from));
+        let to = |path: &str| Switch { target: "vda".into(), path: path.into(), format: "qcow2".into() };
+        let real = ["/vm/b", "/vm/./a", "/missing/b"].map(|path| is_real(&paths, &written, &drives, &to(path)));
+        assert_eq!(real, [true, false, false]);
+        let trusted = ["/vm/b", "/usr/b", "/tmp/b", "/usr/../b"].map(|path| is_trustworthy(&paths, &drives, &to(path)));
+        assert_eq!(trusted, [true, true, false, false]);
     }
 
     #[test]

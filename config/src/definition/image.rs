@@ -19,8 +19,6 @@ pub struct Switch {
     pub path: String,
     /// `raw`, `qcow2`, …
     pub format: String,
-    /// Whether libvirt's image is its backing image, as after a snapshot.
-    pub is_overlay: bool,
 }
 
 /// The name of the disk that has this alias in the XML of a running domain. QEMU knows a disk only by its alias.
@@ -32,21 +30,32 @@ pub fn disk_with_alias(running: &str, is_alias: impl Fn(&str) -> bool) -> Option
 }
 
 /// The XML of a running domain as libvirt would have it if it had not missed this switch.
+///
+/// Only the XML has the secrets with which images are opened. So an image that it names elsewhere keeps its description,
+/// and any other gets the whole old chain below it. [`with_confirmed_chains`](super::with_confirmed_chains) then removes
+/// the images that do not belong there.
 #[must_use]
 pub fn with_switch(running: &str, switch: &Switch) -> Option<String> {
     let document = parse_xml(running).ok()?;
     let old = Chain::all(document.root_element()).find(|chain| chain.disk.target == switch.target)?.node;
-    let (path, format) = (escaped(&switch.path), escaped(&switch.format));
-    let (kind, key) = if path.starts_with("/dev/") { ("block", "dev") } else { ("file", "file") };
-    // Keep the old image in the chain, because only the definition has the secret with which to open it.
-    let backing = match (switch.is_overlay, old.attribute("type"), attribute_of(old, "driver", "type")) {
-        (true, Some(kind), Some(format)) => {
-            let image = text_of(running, old, &OF_IMAGE[..2])?;
-            format!("<backingStore type='{}'><format type='{}'/>{image}</backingStore>", escaped(kind), escaped(format))
-        }
-        _ => String::new(),
+    let describe = |tag: &str, format_tag: &str, image: Node<'_, '_>| {
+        let kind = escaped(image.attribute("type").unwrap_or("file"));
+        let format = attribute_of(image, "driver", "type").or(attribute_of(image, "format", "type")).unwrap_or("raw");
+        let parts = text_of(running, image, &OF_IMAGE[..2])?;
+        Some(format!("<{tag} type='{kind}'><{format_tag} type='{}'/>{parts}</{tag}>", escaped(format)))
     };
-    let new = format!("<disk type='{kind}'><driver type='{format}'/><source {key}='{path}'/>{backing}</disk>");
+    let is_new = |image: &Node<'_, '_>| {
+        ["file", "dev"].iter().any(|key| attribute_of(*image, "source", key) == Some(&switch.path))
+    };
+    // A backing image comes before `<mirror>`, and has the rest of its chain.
+    let new = if let Some(named) = old.descendants().skip(1).find(is_new) {
+        describe("disk", "driver", named)?
+    } else {
+        let (path, format) = (escaped(&switch.path), escaped(&switch.format));
+        let (kind, key) = if path.starts_with("/dev/") { ("block", "dev") } else { ("file", "file") };
+        let backing = describe("backingStore", "format", old)?;
+        format!("<disk type='{kind}'><driver type='{format}'/><source {key}='{path}'/>{backing}</disk>")
+    };
     Some(replaced(running, [(old.range(), with_image_of(running.get(old.range())?, &new)?)]))
 }
 
@@ -88,16 +97,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_overlay_keeps_the_old_image_with_its_secret_and_a_copy_replaces_it() {
+    fn a_switch_keeps_the_secrets_of_the_images() {
         let domain = |disk: &str| format!("<domain><devices><disk {disk}<target dev='vda'/></disk></devices></domain>");
-        let old = "<source dev='/dev/a'><encryption/></source><backingStore/>";
-        let running = domain(&format!("type='block'><driver type='raw'/>{old}<mirror ready='pivot'/>"));
-        let switch =
-            |is_overlay| Switch { target: "vda".into(), path: "/it's".into(), format: "qcow2".into(), is_overlay };
-        let new = "type='file'><driver type='qcow2'/><source file='/it&#39;s'/>";
-        assert_eq!(with_switch(&running, &switch(false)), Some(domain(new)));
-        let chain = format!("{new}<backingStore type='block'><format type='raw'/>{old}</backingStore>");
-        assert_eq!(with_switch(&running, &switch(true)), Some(domain(&chain)));
+        let [old, copy] = ["/dev/a", "/dev/b"].map(|path| format!("<source dev='{path}'><encryption/></source>"));
+        let mirror = format!("<mirror type='block'><format type='raw'/>{copy}</mirror>");
+        let running = domain(&format!("type='block'><driver type='raw'/>{old}{mirror}"));
+        let to = |path: &str, format: &str| {
+            with_switch(&running, &Switch { target: "vda".into(), path: path.into(), format: format.into() })
+        };
+        assert_eq!(to("/dev/b", "luks"), Some(domain(&format!("type='block'><driver type='raw'/>{copy}"))));
+        let overlay = format!(
+            "type='file'><driver type='qcow2'/><source file='/it&#39;s'/>\
+             <backingStore type='block'><format type='raw'/>{old}</backingStore>"
+        );
+        assert_eq!(to("/it's", "qcow2"), Some(domain(&overlay)));
     }
 
     #[test]

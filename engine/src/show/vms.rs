@@ -160,7 +160,7 @@ pub(super) fn unknown_image_alarm(context: &Context, name: &ServiceName, record:
     let (host, restart) = (context.node_name(*owner), command(&["belay", "restart", name.name()]));
     let text = format!(
         "libvirt on {host} has lost track of a disk image of {name}, so the VM cannot migrate, and a backup may copy an \
-         outdated image. Belay knows the right one; when the guest can reboot, run: {restart}"
+         outdated image. When the guest can reboot, run: {restart}"
     );
     Some(AlarmKind::ImageUnknownToLibvirt.alarm(text).on([host]).of([name]))
 }

@@ -107,7 +107,7 @@ fn recover_forgotten(cluster: &Cluster, host: &Host) -> Result<()> {
     host.must("kill -KILL $(cat /run/libvirt/qemu/web1.pid)")?;
     let follow_advice = || {
         let status = host.run("belay status").ok()?.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-        let arguments = status.split_once("belay vm use-disk ")?.1.split_once(". To go back")?.0;
+        let arguments = status.split_once("belay vm use-disk ")?.1.split_once(". ")?.0.replace("FORMAT", "qcow2");
         host.must(&format!("belay vm use-disk {arguments}")).ok()
     };
     let has_booted = || {

@@ -53,7 +53,14 @@ pub(crate) struct CheckedImages {
     pub(super) pid: u32,
     pub(super) status_written: Option<SystemTime>,
     pub(super) connection: Weak<Connection>,
-    pub(super) switches: Vec<Switch>,
+    pub(super) switches: Vec<FoundSwitch>,
+}
+
+#[derive(Clone)]
+pub(super) struct FoundSwitch {
+    pub(super) switch: Switch,
+    /// Whether the VM may start from the new image without an administrator's choice.
+    pub(super) is_trusted: bool,
 }
 
 /// The bandwidth limits of a migration, in MiB/s.

@@ -1,6 +1,6 @@
 //! `definition`, `define`, `rename` and `undefine`: the calls about a domain's persistent definition.
 
-use super::context::Context;
+use super::context::{Context, FoundSwitch};
 use super::faults::{failed, refused, unless_missing};
 use super::{claims, disks, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
@@ -41,14 +41,22 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
     let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
     if let Some(mut live) = live {
-        for switch in switches::find(&session, name, &domain, &live)? {
-            live = with_switch(&live, &switch).unwrap_or(live);
-            definition.running = definition.running.map(|xml| with_switch(&xml, &switch).map_or(xml, Into::into));
-            definition.has_unknown_image = true;
+        let found = switches::find(&session, name, &domain, &live)?;
+        for FoundSwitch { switch, .. } in found.iter().filter(|found| found.is_trusted) {
+            let switched = |xml: &str| {
+                with_switch(xml, switch).map(|xml| disks::with_present_chains(&context.paths, &xml).unwrap_or(xml))
+            };
+            live = switched(&live).unwrap_or(live);
+            definition.running = definition.running.map(|xml| switched(&xml).map_or(xml, Into::into));
         }
+        definition.has_unknown_image = !found.is_empty();
         let observe = || context.note_writer.observe(session.connection.connect(), &live);
         open_call.in_libvirt("looking its disks up", observe)?;
         definition.disks = disks::facts(&context.paths, &live);
+        for FoundSwitch { switch, .. } in found.into_iter().filter(|found| !found.is_trusted) {
+            let facts = definition.disks.entry(switch.target).or_default();
+            (facts.becomes, facts.becomes_format) = (Some(switch.path), Some(switch.format));
+        }
         definition.claims = claims::of_running(&session, &live);
         definition.cpu = session.ask("reading the CPU model", |connect| Ok(context.guest_models.of(connect, &live)))?;
     }

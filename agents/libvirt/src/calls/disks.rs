@@ -89,7 +89,8 @@ pub(super) fn check(
         };
         if let (Some(known), Some(other), false) = (known, &facts.becomes, unswitched.contains(&disk.target)) {
             let format = facts.becomes_format.as_ref().map(|format| format!(" --format {format}")).unwrap_or_default();
-            let why = "its host or libvirt was lost while a block job was replacing one image with the other";
+            let why =
+                "its host or libvirt was lost while a block job or a snapshot was replacing one image with the other";
             return refuse_as_ambiguous(known, &format!("{}{format}", word(other)), why);
         }
         let (owned_path, prober, known_disk_files) = (path.to_owned(), paths.clone(), known_disk_files.clone());

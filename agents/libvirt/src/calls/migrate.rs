@@ -167,7 +167,8 @@ pub(super) fn migrate(
 /// The target would open the image that libvirt names, and the guest would go on with a disk that lacks its latest writes.
 fn refuse_unknown_image(session: &Session<'_>, name: &str, domain: &Domain) -> Result<(), Fault> {
     let live = session.ask("reading the domain", |_| domain.xml_desc(0))?;
-    let Some(Switch { target, path, .. }) = switches::find(session, name, domain, &live)?.pop() else { return Ok(()) };
+    let Some(found) = switches::find(session, name, domain, &live)?.pop() else { return Ok(()) };
+    let Switch { target, path, .. } = found.switch;
     Err(failed(format!(
         "libvirt does not know that disk {target} has switched to {path}, and would give the guest the outdated image. \
          To restart the VM with the right one, run: belay restart {}",

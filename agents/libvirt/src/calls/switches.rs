@@ -4,7 +4,7 @@
 //! only if the open files raise a doubt (`open_images`). QEMU switches only when libvirt tells it to, so a result holds
 //! until libvirt writes its status file or is restarted.
 
-use super::context::{CheckedImages, Context, Session};
+use super::context::{CheckedImages, Context, FoundSwitch, Session};
 use super::faults::failed;
 use crate::log::log;
 use crate::{lookup, open_images, storage};
@@ -15,8 +15,8 @@ use serde_json::Value;
 use virt::domain::Domain;
 
 /// The images of a running domain that libvirt does not know. `live` is its XML.
-pub(super) fn find(session: &Session<'_>, name: &str, domain: &Domain, live: &str) -> Result<Vec<Switch>, Fault> {
-    let context = session.context;
+pub(super) fn find(session: &Session<'_>, name: &str, domain: &Domain, live: &str) -> Result<Vec<FoundSwitch>, Fault> {
+    let (context, paths) = (session.context, &session.context.claim_paths);
     let Some(pid) = context.domains.live_process(name).map(|process| process.pid()) else { return Ok(Vec::new()) };
     let (status_written, last) = (context.domains.drives_changed(name), last_check(context, name, pid));
     let is_current =
@@ -29,16 +29,24 @@ pub(super) fn find(session: &Session<'_>, name: &str, domain: &Domain, live: &st
     let Some(status) = context.domains.emulators.status(name) else { return Ok(Vec::new()) };
     let drives = session.ask("looking its disks up", |connect| Ok(lookup::resolved(connect, Drive::all(&status))))?;
     let (known, mut switches) = (last.map(|last| last.switches).unwrap_or_default(), Vec::new());
-    if !known.is_empty() || open_images::are_in_doubt(&context.claim_paths, &written, &status, &drives) {
+    if !known.is_empty() || open_images::are_in_doubt(paths, &written, &status, &drives) {
         let ask = || domain.qemu_monitor_command(r#"{"execute":"query-block"}"#, 0);
         let answer = session.ask("asking QEMU for its images", |_| ask())?;
-        switches = read_switches(&answer, live, &drives)
+        let claimed = read_switches(&answer, live, &drives)
             .ok_or_else(|| failed(format!("the QEMU of {name} has not said which images it uses")))?;
-        // A compromised QEMU must not get a file for its next start that it cannot write already.
-        switches.retain(|switch| open_images::position(&context.claim_paths, &written, &switch.path).is_some());
-    }
-    for Switch { target, path, .. } in switches.iter().filter(|switch| !known.contains(switch)) {
-        log!("warning: libvirt does not know that disk {target} of {name} has switched to {path}");
+        for switch in claimed {
+            if let Some(found) = known.iter().find(|found| found.switch == switch) {
+                // Checking it again could fail on storage that has begun to hang.
+                switches.push(found.clone());
+            } else if open_images::is_real(paths, &written, &drives, &switch) {
+                log!(
+                    "warning: libvirt does not know that disk {} of {name} has switched to {}",
+                    switch.target,
+                    switch.path
+                );
+                switches.push(FoundSwitch { is_trusted: open_images::is_trustworthy(paths, &drives, &switch), switch });
+            }
+        }
     }
     let checked = CheckedImages { pid, status_written, connection: session.connection.identity(), switches };
     lock(&context.checked_images).insert(name.to_owned(), checked.clone());
@@ -55,7 +63,7 @@ pub(super) fn libvirt_has_kept_track(session: &Session<'_>, name: &str) -> bool 
 /// Has the notes beside the images updated for a process about which libvirt cannot be asked.
 pub(super) fn note_without_libvirt(context: &Context, name: &str, pid: u32) {
     let known = last_check(context, name, pid).map(|last| last.switches).unwrap_or_default();
-    context.note_writer.observe_process(name, pid, known);
+    context.note_writer.observe_process(name, pid, known.into_iter().map(|found| found.switch).collect());
 }
 
 fn last_check(context: &Context, name: &str, pid: u32) -> Option<CheckedImages> {
@@ -66,16 +74,17 @@ fn last_check(context: &Context, name: &str, pid: u32) -> Option<CheckedImages> 
 fn read_switches(answer: &str, live: &str, drives: &[Drive]) -> Option<Vec<Switch>> {
     let switch = |device: &Value| {
         let (qdev, inserted) = (device.get("qdev")?.as_str()?, device.get("inserted")?);
-        let target = disk_with_alias(live, |alias| qdev.split('/').any(|part| part == alias))?;
+        let target =
+            disk_with_alias(live, |alias| qdev.split('/').any(|part| part.trim_end_matches("-device") == alias))?;
         let named = drives.iter().find(|drive| drive.writable && drive.target == target)?;
         let (path, format) = top_image(inserted)?;
-        let backing = inserted.get("backing_file").and_then(Value::as_str);
-        let is_overlay = match &named.location {
-            Location::Path(own) if *own != path => backing == Some(own),
-            Location::Network(_) => backing.is_some_and(|name| !name.starts_with('/')),
-            Location::Path(_) | Location::Volume(_) => return None,
+        let differs = match &named.location {
+            Location::Path(own) => *own != path,
+            Location::Network(_) => true,
+            // libvirt cannot say which path this volume has.
+            Location::Volume(_) => false,
         };
-        Some(Switch { target, path, format, is_overlay })
+        differs.then_some(Switch { target, path, format })
     };
     let answer: Value = serde_json::from_str(answer).ok()?;
     Some(answer.get("return")?.as_array()?.iter().filter_map(switch).collect())
@@ -96,8 +105,9 @@ fn top_image(inserted: &Value) -> Option<(String, String)> {
     }
     // A raw image needs no node for its format, so the driver can be that of the file or of a filter.
     let is_raw = ["file", "host_device", "copy-on-read", "copy-before-write", "throttle"].contains(&format.as_str());
-    let is_printable = belay_proto::text::clean(&path) == path;
-    (path.starts_with('/') && is_printable).then(|| (path, if is_raw { "raw".to_owned() } else { format }))
+    let format = if is_raw { "raw".to_owned() } else { format };
+    let is_printable = belay_proto::text::clean(&path) == path && format.chars().all(|it| it.is_ascii_alphanumeric());
+    (path.starts_with('/') && is_printable).then_some((path, format))
 }
 
 #[cfg(test)]
@@ -108,21 +118,21 @@ mod tests {
     const LIVE: &str = "<domain><devices><disk><source file='/a'/><target dev='vda'/><alias name='virtio-disk0'/></disk>\
                         </devices></domain>";
 
-    fn switches(inserted: &Value) -> Vec<(String, String, bool)> {
+    fn switches(inserted: &Value) -> Vec<(String, String)> {
         let device = json!({"qdev": "/machine/peripheral/virtio-disk0/virtio-backend", "inserted": inserted});
         let answer = json!({"return": [{"qdev": "ide0-0-0"}, device]}).to_string();
         let switches = read_switches(&answer, LIVE, &Drive::all(LIVE)).expect("an answer");
-        switches.into_iter().map(|it| (it.path, it.format, it.is_overlay)).collect()
+        switches.into_iter().map(|it| (it.path, it.format)).collect()
     }
 
     #[test]
     fn the_image_of_a_device_is_found_also_below_a_filter() {
-        let switch = |format: &str, is_overlay| [("/b".to_owned(), format.to_owned(), is_overlay)];
+        let switch = |format: &str| [("/b".to_owned(), format.to_owned())];
         assert_eq!(switches(&json!({"file": "/a", "drv": "qcow2"})), []);
-        assert_eq!(switches(&json!({"file": "/b", "drv": "qcow2", "backing_file": "/a"})), switch("qcow2", true));
-        assert_eq!(switches(&json!({"file": "/b", "drv": "file"})), switch("raw", false));
+        assert_eq!(switches(&json!({"file": "/b", "drv": "qcow2"})), switch("qcow2"));
+        assert_eq!(switches(&json!({"file": "/b", "drv": "file"})), switch("raw"));
         let nodes = json!({"driver": "copy-on-read", "file": {"driver": "qcow2", "file": {"filename": "/b"}}});
-        assert_eq!(switches(&json!({"file": format!("json:{nodes}"), "drv": "copy-on-read"})), switch("qcow2", false));
+        assert_eq!(switches(&json!({"file": format!("json:{nodes}"), "drv": "copy-on-read"})), switch("qcow2"));
         assert_eq!(read_switches(r#"{"error":{}}"#, LIVE, &[]), None);
     }
 }
