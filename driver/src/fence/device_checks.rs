@@ -9,6 +9,9 @@
 //!   real power loss. A second "off" for a host that has stayed a member shows that the device belongs to another
 //!   machine. `off_during` gives the engine what it needs to check that.
 //!
+//! "Off" for a host that is not a member counts only if that host does not answer ping. It is a proof if a first start is
+//! waiting for that host, so the rounds then follow each other closely.
+//!
 //! The result is reported until the replicated state shows it. Monitoring is suspended while a host has to be fenced,
 //! because a device may allow only one session. It also waits while this member has no quorum, because the member has
 //! then probably lost its own network, and would blame the devices for that.
@@ -17,7 +20,7 @@ use super::attempt::{AttemptContext, AttemptTarget};
 use super::logins::{Logins, Permission, Port, is_refusal};
 use super::power_cycle::{STATUS, lacks_status, metadata_arguments};
 use super::timeouts::extra_timeout;
-use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId};
+use super::{FenceAction, NO_ATTEMPT, Purpose, RunEnd, RunId, Silence};
 use crate::Moment;
 use belay_config::fence_call::{self, with_action};
 use belay_engine::work::{DeviceOrder, DeviceTarget};
@@ -32,6 +35,7 @@ use std::time::Duration;
 const MEMBERS_APART: Duration = Duration::from_secs(3);
 const AGAIN_AFTER_SUCCESS: Duration = Duration::from_secs(3600);
 const AGAIN_AFTER_PROBLEM: Duration = Duration::from_secs(300);
+const AGAIN_WHILE_AWAITED: Duration = Duration::from_secs(30);
 /// A device may be busy with another member's query, so it takes this many failures in a row to report a problem.
 const TRIES: u32 = 3;
 const BETWEEN_TRIES: Duration = Duration::from_secs(5);
@@ -54,6 +58,8 @@ pub(super) struct DeviceChecks {
     found: Vec<DeviceProblem>,
     /// The result of the last complete round, kept until the replicated state shows it.
     result: Option<Vec<DeviceProblem>>,
+    /// That result says that an awaited host is off. The state must get it even if it has the same one from an earlier round.
+    is_proof: bool,
     /// The hosts that the last round found switched off while they were not members.
     absent: BTreeSet<NodeId>,
     logins: Logins,
@@ -63,9 +69,12 @@ pub(super) struct DeviceChecks {
 }
 
 impl DeviceChecks {
-    /// Sets the devices to monitor, or suspends monitoring with `None`. A new configuration version restarts the round.
+    /// Sets the devices to monitor, or suspends monitoring with `None`. A new configuration version restarts the round,
+    /// and so does a new wait for a host.
     pub(super) fn assign(&mut self, context: &mut AttemptContext<'_>, order: Option<Arc<DeviceOrder>>) {
-        let same = |order: &Arc<DeviceOrder>| self.order.as_ref().is_some_and(|old| old.version == order.version);
+        let same = |order: &Arc<DeviceOrder>| {
+            self.order.as_ref().is_some_and(|old| old.version == order.version && order.awaited.is_subset(&old.awaited))
+        };
         if !order.as_ref().is_some_and(same) {
             if let Some(run) = self.run.take() {
                 context.stop(run);
@@ -111,10 +120,17 @@ impl DeviceChecks {
             // or the report would be repeated forever.
             let without_fault_and_port =
                 |problem: &DeviceProblem| DeviceProblem { fault: None, port: None, ..problem.clone() };
-            let is_reported = order.reported.as_ref().is_some_and(|reported| {
-                reported.iter().map(without_fault_and_port).eq(result.iter().map(without_fault_and_port))
-            });
-            let pause = if result.is_empty() { AGAIN_AFTER_SUCCESS } else { AGAIN_AFTER_PROBLEM };
+            let is_reported = !std::mem::take(&mut self.is_proof)
+                && order.reported.as_ref().is_some_and(|reported| {
+                    reported.iter().map(without_fault_and_port).eq(result.iter().map(without_fault_and_port))
+                });
+            let pause = if !order.awaited.is_empty() {
+                AGAIN_WHILE_AWAITED
+            } else if result.is_empty() {
+                AGAIN_AFTER_SUCCESS
+            } else {
+                AGAIN_AFTER_PROBLEM
+            };
             self.next_at = context.now + if is_reported { pause } else { context.settings.report_again };
             if is_reported {
                 self.hurry(context.now);
@@ -136,7 +152,7 @@ impl DeviceChecks {
 
     fn query_current_device(&mut self, context: &mut AttemptContext<'_>) {
         let Some((order, target)) = self.order.as_ref().zip(self.remaining.front()) else { return };
-        let DeviceTarget { node, name, device, fence_device, flaw } = target;
+        let DeviceTarget { node, name, device, fence_device, flaw, addresses } = target;
         if let Some(flaw) = flaw {
             return self.finish(context, Some((false, None, flaw.clone())));
         }
@@ -163,7 +179,13 @@ impl DeviceChecks {
                 };
                 let target = AttemptTarget { victim: *node, name, attempt: NO_ATTEMPT, unfences: false };
                 let within = context.settings.time_limit + extra_timeout(device, fence_device);
-                self.run = Some(context.run(target, &fence_device.agent, arguments, within, purpose, None));
+                let pings = self.asked_during.is_none() && !addresses.is_empty() && purpose != Purpose::Metadata;
+                let silence = pings.then(|| Silence {
+                    addresses: addresses.clone(),
+                    within: order.missed_within.into(),
+                    unseen_wait: Duration::ZERO,
+                });
+                self.run = Some(context.run(target, &fence_device.agent, arguments, within, purpose, silence));
             }
             Err(error) => self.finish(context, Some((false, None, error.to_string()))),
         }
@@ -189,15 +211,15 @@ impl DeviceChecks {
             RunEnd::Succeeded { .. } | RunEnd::FoundAnswering => self.finish(context, None),
             // "Off" for a member is not yet a fault: the host may have lost power a moment ago, and corosync has not
             // noticed. Query again when it would have.
-            RunEnd::FoundOff | RunEnd::StillAnswers { .. }
-                if self.asked_during.is_some() && self.off_during.is_none() =>
-            {
+            RunEnd::FoundOff if self.asked_during.is_some() && self.off_during.is_none() => {
                 self.off_during = self.asked_during;
                 self.next_at =
                     context.now + self.order.as_ref().map_or(Duration::ZERO, |order| order.missed_within.into());
             }
-            RunEnd::FoundOff | RunEnd::StillAnswers { .. } => {
-                self.finish(context, Some((true, None, "it says that the host is off".to_owned())))
+            RunEnd::FoundOff => self.finish(context, Some((true, None, "it says that the host is off".to_owned()))),
+            RunEnd::StillAnswers { place } => {
+                let reason = format!("it says that the host is off, but the host answers {place}");
+                self.finish(context, Some((false, None, reason)));
             }
             RunEnd::Failed { why, fault } if self.failures + 1 >= TRIES || was_refused && is_refusal(*fault) => {
                 self.failure = Some((*fault, why.clone()));
@@ -231,6 +253,7 @@ impl DeviceChecks {
         if self.remaining.is_empty() {
             let absent = self.found.iter().filter(|it| it.says_off && it.off_during.is_none());
             self.absent = absent.map(|it| it.node).collect();
+            self.is_proof = !self.absent.is_disjoint(&order.awaited);
             self.result = Some(std::mem::take(&mut self.found));
         } else if off_during.is_some() {
             self.report_early(context);

@@ -149,6 +149,7 @@ fn device_order(agents: &[&str], reported: Option<Vec<DeviceProblem>>) -> FenceE
     let target = |(node, agent): (u32, &&str)| DeviceTarget {
         node: NodeId(node),
         flaw: None,
+        addresses: Vec::new(),
         name: format!("node{node}"),
         device: Device { fence_device: (*agent).to_owned(), arguments: vec![("action".into(), "reboot".into())] },
         fence_device: FenceDevice { name: (*agent).to_owned(), agent: (*agent).to_owned(), arguments: Vec::new() },

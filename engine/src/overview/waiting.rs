@@ -1,8 +1,8 @@
 //! The preconditions of a start. There are two kinds of wait.
 //!
 //! **Safety** (`safety_blocker`): a service may start only when it is certain that it runs nowhere else (invariants S1,
-//! S2). Each host that may have a copy must deny that, or be proven down. This wait has no timeout, except for a host
-//! that has never reported at all, for which first starts wait only `NEW_HOST_TIMEOUT` unless it writes a heartbeat.
+//! S2). Each host that may have a copy must deny that, or be proven down. A host that has never reported what it runs
+//! may have a copy of any service that the cluster has not run yet. This wait has no timeout.
 //!
 //! **Distribution** (`await_hypervisors`): a start waits a few seconds for hosts that are just joining. When a whole
 //! cluster is switched on, one hypervisor responds milliseconds before the others, and would otherwise get all
@@ -42,21 +42,8 @@ impl Overview<'_> {
             if needs == ReadyFor::ResourceGroups && node.in_view() && node.readiness(needs) == Readiness::Ready {
                 continue;
             }
-            // A host that is proven down runs nothing, even if it has never reported its VMs.
-            let is_down = matches!(node.node_state, NodeState::Down(_));
-            if let Some(until) = unseen_until(node)
-                && record.last_owner.is_none()
-                && !(is_down && self.context.has(FeatureGate::UnverifiedHostsHoldStarts))
-            {
-                if until > self.context.time {
-                    return long(if is_unheard(node) {
-                        StartBlocker::Unheard(id)
-                    } else {
-                        StartBlocker::NeverJoined(id)
-                    });
-                } else if self.context.witness_objects(self.membership, id) {
-                    return long(StartBlocker::AskedAbsent(id));
-                }
+            if let Some(blocker) = self.first_start_blocker(id, node, name, record) {
+                return long(blocker);
             }
             if let Readiness::Unverified { error } = node.readiness(ReadyFor::All)
                 && !mutant::is(Mutant::JoinersHaveNothing)
@@ -99,15 +86,76 @@ impl Overview<'_> {
         ))
     }
 
-    /// Whether some host has never joined, or has never reported what it runs.
-    pub(crate) fn has_unseen_hosts(self) -> bool {
-        self.membership.iter().any(|(_, node)| unseen_until(node).is_some())
+    /// The wait reason if the cluster has not run this service yet, and the host has never said whether it does.
+    fn first_start_blocker(
+        self,
+        id: NodeId,
+        node: &NodeRecord,
+        name: &ServiceName,
+        record: &ServiceRecord,
+    ) -> Option<StartBlocker> {
+        if record.last_owner.is_some() {
+            return None;
+        }
+        if self.context.has(FeatureGate::UnheardHostsHoldStarts) {
+            let holds = record.phase.owner().is_none() && !mutant::is(Mutant::UnseenHostsAreDown);
+            return match node.node_state {
+                NodeState::Unknown => holds.then_some(StartBlocker::NeverJoined(id)),
+                _ => (holds && node.is_unheard() && ReadyFor::of(name) == ReadyFor::All)
+                    .then_some(StartBlocker::Unheard(id)),
+            };
+        }
+        let until = self.unseen_until(node)?;
+        if matches!(node.node_state, NodeState::Down(_)) && self.context.has(FeatureGate::UnverifiedHostsHoldStarts) {
+            None
+        } else if until > self.context.time {
+            Some(if is_unheard(node) { StartBlocker::Unheard(id) } else { StartBlocker::NeverJoined(id) })
+        } else {
+            self.context.witness_objects(self.membership, id).then_some(StartBlocker::AskedAbsent(id))
+        }
     }
 
-    /// Whether a first start has waited in vain for this absent host, and would wait forever because it still writes
-    /// its heartbeat.
+    /// Whether a first start is waiting for this host to report what it runs, or to be proven down.
+    pub(crate) fn holds_first_start(self, host: NodeId) -> bool {
+        let is_unseen = |node: &&NodeRecord| node.node_state == NodeState::Unknown || node.is_unheard();
+        self.context.has(FeatureGate::UnheardHostsHoldStarts)
+            && self.membership.get(host).filter(is_unseen).is_some_and(|node| {
+                let mut waiting = self.services.with(IndexKey::NeedsHost);
+                waiting.any(|(name, record)| self.first_start_blocker(host, node, name, record).is_some())
+            })
+    }
+
+    /// The hosts that hold a first start and are not lost, so that nobody fences them. The members watch their fence
+    /// devices instead (`state/fencing/unheard.rs`).
+    pub(crate) fn unheard_absentees(self) -> impl Iterator<Item = NodeId> {
+        // With `two_node`, a host can be unknown again after it has run services, and then needs a proof of its own time.
+        let is_absent = |node: &NodeRecord| match node.node_state {
+            NodeState::Unknown => node.boot.is_none(),
+            NodeState::Left { stopped } => stopped,
+            _ => false,
+        };
+        self.membership
+            .iter()
+            .filter(move |(id, node)| is_absent(node) && self.holds_first_start(*id))
+            .map(|(id, _)| id)
+    }
+
+    /// Before protocol 15: until when first starts wait for a host that has never reported what it runs.
+    fn unseen_until(self, node: &NodeRecord) -> Option<Timestamp> {
+        let is_unseen = node.node_state == NodeState::Unknown || is_unheard(node);
+        (is_unseen && !self.context.has(FeatureGate::UnheardHostsHoldStarts)).then(|| node.since + NEW_HOST_TIMEOUT)
+    }
+
+    /// Before protocol 15: whether a heartbeat can decide if first starts wait for some host.
+    pub(crate) fn has_unseen_hosts(self) -> bool {
+        self.membership.iter().any(|(_, node)| self.unseen_until(node).is_some())
+    }
+
+    /// Before protocol 15: whether a first start has waited in vain for this absent host, and would wait forever because
+    /// it still writes its heartbeat.
     pub(crate) fn heartbeat_holds_first_start(self, host: NodeId) -> bool {
-        self.membership.get(host).and_then(unseen_until).is_some_and(|until| until <= self.context.time)
+        let until = self.membership.get(host).and_then(|node| self.unseen_until(node));
+        until.is_some_and(|until| until <= self.context.time)
             && self.context.pulse(self.membership, host) == Some(Pulse::Writes)
             && self.services.with(IndexKey::NeedsHost).any(|(_, record)| record.last_owner.is_none())
     }
@@ -276,7 +324,7 @@ impl Overview<'_> {
             return None;
         }
         let joins = self.membership.iter().filter_map(|(id, _)| self.awaited_until(id, JOINING_HOST_TIMEOUT));
-        let unseen = self.membership.iter().filter_map(|(_, node)| unseen_until(node));
+        let unseen = self.membership.iter().filter_map(|(_, node)| self.unseen_until(node));
         let preferred = self.membership.iter().filter_map(|(id, _)| {
             let until = self.awaited_until(id, PREFERRED_HOST_TIMEOUT)?;
             (self.services.count(IndexKey::Prefers(id)) > 0).then_some(until)
@@ -294,12 +342,7 @@ impl Overview<'_> {
     }
 }
 
-/// Until when first starts wait for a host that has never joined, or has never reported what it runs.
-fn unseen_until(node: &NodeRecord) -> Option<Timestamp> {
-    ((node.node_state == NodeState::Unknown || is_unheard(node)) && !mutant::is(Mutant::UnseenHostsAreDown))
-        .then(|| node.since + NEW_HOST_TIMEOUT)
-}
-
+/// Before protocol 15, a host counted as unheard only while its hypervisor was known to be unresponsive.
 fn is_unheard(node: &NodeRecord) -> bool {
     matches!(node.readiness(ReadyFor::All), Readiness::Unresponsive { since_first_join: true, .. })
 }

@@ -55,11 +55,11 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | EntryPayload::UnprotectedDisks { .. }
         | EntryPayload::TapPutBack(_)
         | EntryPayload::WallClock { .. }
-        | EntryPayload::DevicesChecked { .. }
         | EntryPayload::CorosyncFile(_)
         | EntryPayload::CorosyncRead { .. }
         | EntryPayload::SignOfLife { .. }
         | EntryPayload::Watchdog { .. } => true,
+        EntryPayload::DevicesChecked { .. } => overview.unheard_absentees().next().is_none(),
         // The heartbeat of a host that has never reported its VMs decides whether first starts wait for it.
         EntryPayload::Witness(_) => !overview.has_unseen_hosts(),
         // Several members may propose the same `Config` or `Silent` entry. Only the first copy has an effect.

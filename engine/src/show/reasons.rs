@@ -6,7 +6,6 @@ use crate::reason::{MoveBlocker, StartBlocker, Stored, VmFault, WaitReason};
 use crate::state::context::Context;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_reasons::{MoveWait, StartWait};
-use crate::state::services::wait::NEW_HOST_TIMEOUT;
 use crate::state::{State, legacy_text};
 use belay_proto::NodeId;
 use belay_proto::text::command;
@@ -67,15 +66,16 @@ fn start_blocker(context: &Context, blocker: &StartBlocker, details: Option<&str
             name(host)
         ),
         StartBlocker::NeverJoined(host) => format!(
-            "{0} has never joined and may already be running it, so its first start waits for up to \
-             {NEW_HOST_TIMEOUT}; start belayd on {0}, or if that host is off, run: {1}",
+            "{0} has never joined and may already be running it; start belayd on {0}, or if that host is off, \
+             run: {1}",
             name(host),
             command(&["belay", "ack-fence", &name(host)])
         ),
         StartBlocker::Unheard(host) => format!(
-            "libvirt on {} has never responded, and that host may already be running it, so its first start \
-             waits for up to {NEW_HOST_TIMEOUT}",
-            name(host)
+            "{0} has never reported its VMs and may already be running it; get libvirt and belayd running on {0}, or \
+             power that host off and run: {1}",
+            name(host),
+            command(&["belay", "ack-fence", &name(host)])
         ),
         StartBlocker::JustJoined(host) => {
             format!("{} has just joined and has not yet reported what it is running", name(host))

@@ -141,6 +141,7 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now:
                 .into()
         }
         NodeState::Leaving { .. } => state.overview().describe_leaving(id),
+        NodeState::Left { stopped: true } if record.is_unheard() => "left before it had reported its VMs".into(),
         NodeState::Left { stopped: true } => "left, no VM runs there".into(),
         NodeState::Left { stopped: false } => "its VMs are running without supervision until its belayd rejoins".into(),
         NodeState::Lost { .. } => super::witness::describe_pulse(state.overview(), id).unwrap_or_default().into(),

@@ -93,6 +93,15 @@ pub(crate) fn of_blocker(context: &Context, blocker: &StartBlocker, details: Opt
         StartBlocker::OtherHalf(id) => {
             format!("{} may be quorate by itself and start it too, until it is back or proven to be down", name(id))
         }
+        StartBlocker::NeverJoined(id) | StartBlocker::Unheard(id)
+            if context.has(FeatureGate::UnheardHostsHoldStarts) =>
+        {
+            format!(
+                "{0} has never reported what it runs, and may run it already: start libvirt and belayd there, or if \
+                 the host is off, run: belay ack-fence {0}",
+                name(id)
+            )
+        }
         StartBlocker::NeverJoined(id) => format!(
             "{0} has never joined and may run it already: start belayd there; if {1}, type: belay \
                  ack-fence {0}; otherwise it starts after {NEW_HOST_TIMEOUT}",

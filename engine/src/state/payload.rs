@@ -114,6 +114,7 @@ impl State {
                 self.fencing.verify_outlets(&self.context, entry.from, problems, *version);
                 fencing::protection::note_devices_checked(&mut self.membership, entry.from, problems);
                 fencing::methods::false_off::note(&mut self.fencing, &self.context, &self.membership, problems);
+                self.find_unheard_hosts_off(entry.from, problems, *version);
             }
             EntryPayload::Checked { round, found } => self.apply_check(entry.from, *round, found.as_ref()),
             EntryPayload::FenceOutcome { victim, attempt, outcome } => {

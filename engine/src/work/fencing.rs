@@ -134,6 +134,7 @@ pub(super) fn order_devices(
         order.version == config.version
             && order.lacks_unconfirmed == lacks_unconfirmed
             && order.reported.as_ref() == reported
+            && overview.unheard_absentees().eq(order.awaited.iter().copied())
             && members().eq(order.members.iter().map(|(id, presence)| (*id, *presence)))
             && others().count() == order.others.len()
             && others().all(|(id, problems)| order.others.get(&id).is_some_and(|known| known == problems))
@@ -151,6 +152,7 @@ pub(super) fn order_devices(
         reported: reported.cloned(),
         host: me,
         lacks_unconfirmed,
+        awaited: overview.unheard_absentees().collect(),
         others: others().map(|(id, problems)| (id, problems.to_vec())).collect(),
     }));
     true
@@ -160,7 +162,7 @@ pub(super) fn order_devices(
 fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
     let flaws = config.fence_flaws();
     let mut targets: Vec<DeviceTarget> = Vec::new();
-    for Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
+    for node @ Node { id, name, methods, .. } in config.nodes.values().filter(|node| node.id != me) {
         let uses = methods.iter().enumerate().flat_map(|(at, method)| method.devices.iter().map(move |d| (at, d)));
         for (at, device) in uses {
             let Some(fence_device) = config.fence_devices.get(&device.fence_device) else { continue };
@@ -172,8 +174,10 @@ fn targets(config: &Cluster, me: NodeId) -> Vec<DeviceTarget> {
             if !targets.iter().any(same) {
                 let flaw = flaws.iter().find(|flaw| (flaw.node.id, flaw.method, flaw.used) == (*id, Some(at), device));
                 let flaw = flaw.map(|flaw| flaw.kind.to_string());
+                let addresses =
+                    if config.is_power_switch(node, device) { config.addresses_to_ping(node) } else { Vec::new() };
                 let (device, fence_device) = (device.clone(), fence_device.clone());
-                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw });
+                targets.push(DeviceTarget { node: *id, name: name.clone(), device, fence_device, flaw, addresses });
             }
         }
     }

@@ -331,6 +331,8 @@ pub struct DeviceOrder {
     pub others: BTreeMap<NodeId, Vec<DeviceProblem>>,
     /// The active protocol has no unconfirmed problems, and would raise an alarm for one.
     pub lacks_unconfirmed: bool,
+    /// The absent hosts for which a first start is waiting. A report that one of them is off ends that wait.
+    pub awaited: BTreeSet<NodeId>,
 }
 
 /// A fence device, with the arguments for one host.
@@ -346,6 +348,8 @@ pub struct DeviceTarget {
     pub fence_device: FenceDevice,
     /// If set, why the device cannot prove that the host is off, whatever it reports.
     pub flaw: Option<String>,
+    /// Where the host cannot answer ping if this device rightly reports "off".
+    pub addresses: Vec<String>,
 }
 
 /// A round of checks whether VMs can run on this host.

@@ -69,7 +69,8 @@ fn small_vms_do_not_fill_the_gap_that_a_large_one_needs() {
 
 #[test]
 fn an_unmanaged_vm_takes_room_and_keeps_its_host_from_being_empty_until_it_is_protected() {
-    let mut cluster = returned(3, &[600, 600], "", "");
+    let vms = "<vm name='v0' path='/v' memory='600M'/><vm name='v1' path='/v' memory='600M'/>";
+    let mut cluster = Cluster::of(conf(3, "memory='1000M'", vms));
     assert_eq!(cluster.what_if.state().best_target(&vm("v0")), Ok(NodeId(3)));
     let (mut state, size) = (cluster.what_if.state().clone(), Some(Size::new(500, 1)));
     let domains = BTreeMap::from([("u".to_owned(), UnmanagedVm { name: "test".to_owned(), size })]).into();

@@ -2,7 +2,7 @@
 
 use belay_engine::life::Phase;
 use belay_engine::what_if::{SimulatedEvent, WhatIf};
-use belay_proto::entry::{Request, ServiceRequest};
+use belay_proto::entry::{ClusterRequest, Request, ServiceRequest};
 use belay_proto::{Code, NodeId, ServiceName};
 use std::collections::BTreeSet;
 
@@ -39,14 +39,18 @@ impl Cluster {
         Self::without(conf, &[])
     }
 
-    /// The same, without some hosts.
+    /// The same, without some hosts, which an administrator confirms to be off.
     pub(crate) fn without(conf: String, absent: &[u32]) -> Self {
         let reading = belay_config::read("cluster.conf", &conf);
         assert!(reading.cluster.is_some(), "{:?}", reading.diagnostics);
         let absent = absent.iter().map(|id| NodeId(*id)).collect();
         let (what_if, played) = WhatIf::cold(&conf, &absent).unwrap();
         let said = played.steps.into_iter().map(|step| step.event.text).collect();
-        Self { what_if, conf, said, version: 1 }
+        let mut cluster = Self { what_if, conf, said, version: 1 };
+        for node in absent {
+            cluster.ask(ClusterRequest::AcknowledgeFence { node, storage_cut_off: false, ignore_ping: false });
+        }
+        cluster
     }
 
     fn play(&mut self, event: &SimulatedEvent) -> Option<(Code, String)> {

@@ -581,6 +581,7 @@ async fn the_links_to_a_host_are_reported_when_it_is_fenced_and_not_when_its_dev
         device: work.methods[0].devices[0].clone(),
         fence_device: work.devices["fence_a"].clone(),
         flaw: None,
+        addresses: Vec::new(),
     };
     let devices = Some(Arc::new(DeviceOrder { targets: vec![target], ..DeviceOrder::default() }));
     executor.assign(&Assignments { devices, ..Assignments::default() });

@@ -13,7 +13,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
 use crate::state::{State, resource_groups};
 use belay_proto::history::EventName;
-use belay_proto::{Code, NodeId, RequestId};
+use belay_proto::{Code, FeatureGate, NodeId, RequestId};
 
 impl State {
     /// If the state has evidence that this host is not off, describes it and what the administrator can do instead.
@@ -75,8 +75,13 @@ impl State {
             self.fencing.held_acknowledgements.insert(id.clone(), held);
             return;
         };
+        // Such a host has stopped only the services that the cluster knew of.
+        let has_left_unheard = self.context.has(FeatureGate::UnheardHostsHoldStarts)
+            && self.membership.get(node).is_some_and(|record| record.is_unheard() && !record.in_view());
         match node_state {
-            NodeState::Online | NodeState::Leaving { .. } | NodeState::Down(_) | NodeState::Left { stopped: true } => {
+            NodeState::Online | NodeState::Leaving { .. } | NodeState::Down(_) | NodeState::Left { stopped: true }
+                if !has_left_unheard =>
+            {
                 // A host that was only cut off from its storage counts as down, but may still hold virtual IPs.
                 // Confirming that it is now off releases the services that were waiting for those.
                 if !storage_cut_off && !self.membership.is_present(node) && resource_groups::confirm_off(self, node, by)
@@ -85,7 +90,7 @@ impl State {
                 }
                 self.answer(id, Code::Invalid, not_waiting(&name));
             }
-            NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { stopped: false } => {
+            _ => {
                 let cause = self.fencing.victim(node).and_then(|victim| victim.cause);
                 let (what, addresses) = if storage_cut_off {
                     ("cut off from the storage", resource_groups::addresses_held_by(self, node))

@@ -175,6 +175,7 @@ impl State {
             || self.services.on(host).any(waits)
             || self.services.with(IndexKey::InDoubt).any(waits)
             || self.overview().waits_for_renamed(host)
+            || self.overview().holds_first_start(host)
             || self.overview().heartbeat_holds_first_start(host)
     }
 

@@ -43,6 +43,7 @@ pub(super) mod silence;
 mod switch_on;
 pub(crate) mod switch_on_request;
 mod unfencing;
+mod unheard;
 mod veto;
 pub mod victim;
 pub mod watchdog;

@@ -60,6 +60,11 @@ impl FencedProof {
         (victim.first_attempt..=tried).contains(&number).then_some(Self { how, event })
     }
 
+    /// A member's regular check has found a host off that the cluster has never given a VM.
+    pub(super) fn found_off(_: NoSignOfLife, event: EventId) -> Self {
+        Self { how: How::Confirmed, event }
+    }
+
     /// An administrator confirmed that an absent host is off, or cut off from the storage.
     pub(in crate::state) fn acknowledged(
         _: NoSignOfLife,
@@ -67,8 +72,7 @@ impl FencedProof {
         storage_cut_off: bool,
         event: EventId,
     ) -> Option<Self> {
-        let absent =
-            matches!(node_state, NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { stopped: false });
+        let absent = matches!(node_state, NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { .. });
         let how = if storage_cut_off { How::AcknowledgedCutOff } else { How::Acknowledged };
         absent.then_some(Self { how, event })
     }

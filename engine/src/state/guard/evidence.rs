@@ -120,7 +120,7 @@ impl<'a> Evidence<'a> {
     }
 }
 
-/// The hosts that this entry proves down, by a fencing outcome, an acknowledgement, a hand-over or a new view.
+/// The hosts that this entry proves down, by a fence device, an acknowledgement, a hand-over or a new view.
 fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
     match &entry.what {
         EntryPayload::FenceOutcome {
@@ -141,6 +141,12 @@ fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
                 && state.context.has(FeatureGate::RingMembersAreNotOff)
                 && state.membership.is_in_ring(*node);
             (absent && !refuted).then_some(*node).into_iter().collect()
+        }
+        EntryPayload::DevicesChecked { problems, .. } if state.context.has(FeatureGate::UnheardHostsHoldStarts) => {
+            let is_unseen = |node: &NodeId| {
+                state.membership.node_state(*node) == Some(&NodeState::Unknown) && !state.membership.is_in_ring(*node)
+            };
+            problems.iter().filter(|it| it.says_off).map(|it| it.node).filter(is_unseen).collect()
         }
         EntryPayload::Witness(Report::Answered { host, answer }) => {
             let request = state.fencing.victim(*host).and_then(|victim| victim.hand_over.as_ref());

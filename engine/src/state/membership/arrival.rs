@@ -47,6 +47,7 @@ impl Membership {
         if !same_boot || record.incarnation != Some(member.incarnation) {
             (record.shutdown_began, record.shutdown_extension) = (None, belay_proto::Span::ZERO);
         }
+        let stays_unheard = same_boot && record.is_unheard() && context.has(FeatureGate::UnheardHostsHoldStarts);
         record.incarnation = Some(member.incarnation);
         record.software = Some(member.software.clone());
         record.node_state = NodeState::Online;
@@ -57,7 +58,8 @@ impl Membership {
         // cannot be trusted to know what it runs.
         let may_have_gone_on = context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk);
         let is_still_unverified = same_boot && record.stays_unverified(context);
-        record.await_inventories(former.is_none() || member.diverged || may_have_gone_on || is_still_unverified);
+        let past_is_unknown = former.is_none() || member.diverged || may_have_gone_on || is_still_unverified;
+        record.await_inventories(past_is_unknown, stays_unheard);
         record.past_fencing.switched_off_by = None;
         record.running.clear();
         if record.health.report.libvirt_unit.is_some() {

@@ -8,7 +8,7 @@ use crate::state::journal::{Cause, event};
 use crate::state::membership::Membership;
 use belay_proto::history::EventName;
 use belay_proto::text::command;
-use belay_proto::{NodeId, RequestId, ServiceName};
+use belay_proto::{FeatureGate, NodeId, RequestId, ServiceName};
 use std::collections::BTreeSet;
 
 impl Services {
@@ -30,6 +30,8 @@ impl Services {
         };
         let mut record = ServiceRecord::new(phase);
         record.epoch = self.retired;
+        // A first start can wait without a limit, which must raise the same alarm as any other long wait.
+        record.down_since = (autostart && context.has(FeatureGate::UnheardHostsHoldStarts)).then_some(context.time);
         record.unanswered = membership.may_run_new(&name);
         membership.manage_again(&name);
         let seen = event(EventName::ServiceAdded, text);

@@ -6,8 +6,7 @@ use crate::state::legacy_text;
 use crate::state::requests::Refusal;
 use belay_proto::{Code, Span};
 
-/// How long the first start of a service waits for configured hosts that have never joined. When a cluster is first set
-/// up, one of them may already be running it.
+/// Before protocol 15, the first start of a service waited only this long for a host that had never reported what it runs.
 pub(crate) const NEW_HOST_TIMEOUT: Span = Span::seconds(600);
 
 /// The start blocker, and the answer to give to a request.

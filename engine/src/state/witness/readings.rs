@@ -14,7 +14,7 @@ use crate::state::membership::Membership;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_proto::history::EventName;
 use belay_proto::witness::{Pulse, Reading};
-use belay_proto::{Index, NodeId, Timestamp};
+use belay_proto::{FeatureGate, Index, NodeId, Protocol, Timestamp};
 use std::collections::BTreeMap;
 
 /// Why the members watch the heartbeat of a host.
@@ -26,9 +26,12 @@ pub(crate) enum Absence {
     ProvenDown,
 }
 
-fn absence(record: &NodeRecord) -> Option<Absence> {
+fn absence(protocol: Protocol, record: &NodeRecord) -> Option<Absence> {
     match &record.node_state {
         NodeState::Unknown | NodeState::Lost { .. } | NodeState::Left { stopped: false } => Some(Absence::Unproven),
+        NodeState::Left { .. } if record.is_unheard() && protocol.has(FeatureGate::UnheardHostsHoldStarts) => {
+            Some(Absence::Unproven)
+        }
         NodeState::Down(proof) if proof.is_hand_over() => None,
         // After fabric fencing a host keeps running, and may reach a witness on other storage.
         NodeState::Down(proof) if !record.past_fencing.only_cut_off && !proof.is_blocklisted() => {
@@ -41,7 +44,7 @@ fn absence(record: &NodeRecord) -> Option<Absence> {
 impl<'a> Overview<'a> {
     /// The hosts whose heartbeats the members watch.
     pub(crate) fn absent_hosts(self) -> impl Iterator<Item = (NodeId, Absence)> + use<'a> {
-        self.membership.iter().filter_map(|(id, record)| Some((id, absence(record)?)))
+        self.membership.iter().filter_map(move |(id, record)| Some((id, absence(self.context.protocol, record)?)))
     }
 
     /// Whether the members have not finished reading the heartbeat of some host.
@@ -70,7 +73,7 @@ impl Context {
     /// Whether the witnesses forbid, at least for now, to conclude that this host has stopped writing.
     pub(crate) fn witness_objects(&self, membership: &Membership, host: NodeId) -> bool {
         self.has_witness()
-            && membership.get(host).and_then(absence) == Some(Absence::Unproven)
+            && membership.get(host).and_then(|record| absence(self.protocol, record)) == Some(Absence::Unproven)
             && matches!(self.pulse(membership, host), None | Some(Pulse::Writes))
             && !crate::mutant::is(crate::mutant::Mutant::HeartbeatsAreIgnored)
     }
@@ -108,7 +111,8 @@ impl State {
     /// Forgets the readings that no longer matter, and records in the history what the others show.
     pub(super) fn review_readings(&mut self) {
         let Self { context, membership, .. } = self;
-        let absence_of = |host: &NodeId| membership.get(*host).and_then(absence);
+        let protocol = context.protocol;
+        let absence_of = |host: &NodeId| absence(protocol, membership.get(*host)?);
         context.witnesses.recorded.retain(|host, _| absence_of(host).is_some());
         context.witnesses.readings.retain(|host, by| {
             by.retain(|_, reading| match absence_of(host) {

@@ -201,9 +201,14 @@ pub(crate) fn must_wait(state: &State, name: &ServiceName, healthy: impl Fn(&Nod
     let hosts = || state.config().into_iter().flat_map(|config| config.nodes.keys()).copied();
     let able = hosts().filter(there).any(|id| violated_rule(state, name, id).is_none());
     let has_reason = state.service(name).is_some_and(|record| record.waiting.is_some());
+    // No program can know whether a host that has never reported its VMs is running one that is new to the cluster.
+    let is_new = state.service(name).is_some_and(|record| record.last_owner.is_none());
     let unheard = |id: NodeId| {
         !healthy(&id)
-            && state.node(id).is_some_and(|node| matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. }))
+            && state.node(id).is_some_and(|node| {
+                matches!(node.readiness(ReadyFor::All), Readiness::Unverified { .. })
+                    || is_new && (node.is_unheard() || node.node_state == NodeState::Unknown)
+            })
     };
     // With `two_node`, a host whose daemon was stopped or has never been seen may be quorate by itself. Belay fences
     // neither kind, so it has to wait for that host.

@@ -48,7 +48,14 @@ async fn agents_without_status_are_no_problem() {
     let target = |fence_device: FenceDevice| {
         let device = Device { fence_device: fence_device.name.clone(), arguments: Vec::new() };
         let fence_device = FenceDevice { arguments: Vec::new(), ..fence_device };
-        DeviceTarget { node: NodeId(2), name: "127.0.0.1".into(), device, fence_device, flaw: None }
+        DeviceTarget {
+            node: NodeId(2),
+            name: "127.0.0.1".into(),
+            device,
+            fence_device,
+            flaw: None,
+            addresses: Vec::new(),
+        }
     };
     let targets = work(&[&["fence_kdump", "fence_heuristics_ping"]]).devices.into_values().map(target).collect();
     let devices = Some(DeviceOrder { targets, version: 1, ..DeviceOrder::default() }.into());

@@ -64,7 +64,13 @@ pub(in crate::state::fencing) fn is_about(problem: &DeviceProblem, node: &Node, 
     problem.node == node.id && problem.device == used.fence_device && problem.port == earlier.len().try_into().ok()
 }
 
-fn is_off(config: &Cluster, node: &Node, method: &Method, off: &[&DeviceProblem]) -> bool {
+/// Whether these reports of "off" cover all power switches of a method.
+pub(in crate::state::fencing) fn is_off(
+    config: &Cluster,
+    node: &Node,
+    method: &Method,
+    off: &[&DeviceProblem],
+) -> bool {
     // Reports from earlier releases do not name a port, so they are conclusive only if there is one for every port.
     let are_all_ports_off = |device: &str| {
         let uses = node.methods.iter().flat_map(|method| &method.devices).filter(|used| used.fence_device == device);

@@ -4,6 +4,9 @@
 //! A host whose past the state does not know is *unverified*: it may run any service, so it holds back all starts. That
 //! lasts until it sends its inventories or is proven down, even if it drops out of the membership in between.
 //!
+//! If its hypervisor does not answer, or its daemon stops before that, it becomes *unheard* instead. The cluster has never
+//! given it a VM, so it holds back only first starts. That lasts until it reports its VMs, reboots or is proven down.
+//!
 //! Only this file uses the four fields involved: `ready`, `reported`, `unverified` and `unheard`.
 
 use super::{NodeRecord, NodeState};
@@ -96,10 +99,16 @@ impl NodeRecord {
         self.readiness(ReadyFor::All).hypervisor_error()
     }
 
+    /// Whether it has joined without ever reporting its VMs, and is not proven down.
+    #[must_use]
+    pub fn is_unheard(&self) -> bool {
+        self.unheard && !matches!(self.node_state, NodeState::Down(_))
+    }
+
     /// Resets the readiness when its daemon joins the view.
-    pub(in crate::state::membership) fn await_inventories(&mut self, past_is_unknown: bool) {
+    pub(in crate::state::membership) fn await_inventories(&mut self, past_is_unknown: bool, stays_unheard: bool) {
         self.forget_inventories();
-        (self.unverified, self.unheard) = (past_is_unknown, false);
+        (self.unverified, self.unheard) = (past_is_unknown, stays_unheard);
         self.hypervisor.clear();
     }
 
@@ -109,8 +118,17 @@ impl NodeRecord {
         // given that host a service, so it must not block every start from then on.
         let stays_unverified =
             self.stays_unverified(context) && (self.diverged || matches!(self.node_state, NodeState::Lost { .. }));
+        self.unheard |= self.unverified
+            && !stays_unverified
+            && !self.has_answered_before(context)
+            && context.has(FeatureGate::UnheardHostsHoldStarts);
         self.forget_inventories();
         self.unverified = stays_unverified;
+    }
+
+    /// With `two_node`, a host is unverified whenever it joins, and not only the first time.
+    fn has_answered_before(&self, context: &Context) -> bool {
+        self.facts.is_some() && context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk)
     }
 
     /// Whether it is unverified, and the active protocol keeps it so when it leaves or its daemon restarts.
@@ -133,7 +151,7 @@ impl NodeRecord {
     pub(in crate::state::membership) fn note_inventory(&mut self, kind: &str) -> bool {
         self.reported.insert(kind.to_owned());
         let answers_again = kind == ServiceName::VM && self.hypervisor.error().is_some();
-        self.unheard &= !answers_again;
+        self.unheard &= kind != ServiceName::VM;
         if answers_again {
             self.hypervisor.clear();
         }
@@ -145,9 +163,8 @@ impl NodeRecord {
         // Stop holding up all starts for an inventory that may never come, unless the host is from the other side of a
         // split brain.
         if self.unverified && !self.diverged {
-            let has_answered =
-                self.facts.is_some() && context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk);
-            (self.unverified, self.unheard) = (false, !has_answered);
+            let stays_unheard = self.unheard && context.has(FeatureGate::UnheardHostsHoldStarts);
+            (self.unverified, self.unheard) = (false, stays_unheard || !self.has_answered_before(context));
         }
         self.hypervisor.mark_unresponsive(context, error)
     }
