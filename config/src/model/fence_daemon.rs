@@ -36,8 +36,10 @@ pub struct FenceDaemon {
     pub release_nfs_locks: Option<bool>,
     /// Whether a host that only its BMC can fence is reported as unprotected.
     pub bmc_only: BmcOnly,
-    /// Whether to accept a fence agent that can report success while the host is still running.
-    pub unproven_fencing: UnprovenFencing,
+    /// Whether to accept a fence agent that can report success while the host is still running. `None` if the file does
+    /// not say, which has the same effect as `Refuse`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproven_fencing: Option<UnprovenFencing>,
     /// Which host of a two-node cluster should win a fence race.
     pub survivor: Survivor,
     /// How long the other host waits before it fences the preferred survivor.
@@ -81,11 +83,10 @@ pub enum BmcOnly {
 }
 
 /// Whether to trust an agent, such as `fence_sbd`, that can report success while the host is still running.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum UnprovenFencing {
     /// Trust it, with an alarm. If the host has an armed watchdog, skip the agent instead.
-    #[default]
     Warn,
     /// Always trust it, because the administrator has accepted the risk.
     Accept,

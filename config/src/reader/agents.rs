@@ -6,7 +6,7 @@
 use super::findings::{Findings, quoted};
 use super::xml::{self, Xml};
 use crate::limits::parse_xml;
-use crate::model::{Cluster, FenceEffect, Node, ReservationKey};
+use crate::model::{Cluster, FenceEffect, Node, ReservationKey, UnprovenFencing};
 use crate::reading::Reading;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -91,12 +91,14 @@ impl Reading {
             }
             for method in &node.methods {
                 if let Some(device) = cluster.unproven_device(method) {
+                    let effect = match cluster.fence_daemon.unproven_fencing {
+                        None | Some(UnprovenFencing::Refuse) => "so Belay does not accept that as proof",
+                        Some(_) => "and its VMs may then run twice (split brain)",
+                    };
                     findings
                         .once(
                             place(node, &device.name),
-                            "this agent reports success even if the host keeps running, and its VMs may then run twice \
-                             (split brain)"
-                                .to_owned(),
+                            format!("this agent reports success even if the host keeps running, {effect}"),
                         )
                         .help("use a device that cuts the power, or the host's watchdog");
                 }

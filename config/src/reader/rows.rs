@@ -193,10 +193,10 @@ rows! { FenceDaemon {
     /// host is not reported as unprotected for that reason.
     "bmc_only" new inherited: OldWords(&["warn", "accept"], "write warn or accept") => bmc_only;
     /// Whether Belay trusts [fence agents that can report success while the host is still
-    /// running](reference/fencing.md#agents-that-prove-nothing). `warn`: it accepts their success as proof and raises an alarm,
-    /// unless the host has an armed watchdog, for which it then waits instead. `accept`: it always accepts their success.
-    /// `refuse`: it never does.
-    "unproven_fencing" new: OldWords(&["warn", "accept", "refuse"], "write warn, accept or refuse") => unproven_fencing;
+    /// running](reference/fencing.md#agents-that-prove-nothing). By default, and with `refuse`, it never does. With the other
+    /// values, VMs can run twice. `warn`: it accepts their success as proof and raises an alarm, unless the host has an armed
+    /// watchdog, for which it then waits instead. `accept`: it always accepts their success.
+    "unproven_fencing" new: OldWords(&["refuse", "warn", "accept"], "write refuse, warn or accept") => unproven_fencing;
     /// Which host of a two-node cluster [survives a network partition](how-to/two-hosts.md#which-host-survives-a-network-partition).
     /// Write the name of a host, `auto` for the host that runs more VMs and services, or `none` to let both race. The
     /// default is `auto`, or `none` if a fence device has a `delay`. The setting is not used with a quorum device.

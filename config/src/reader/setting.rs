@@ -75,7 +75,8 @@ fn word(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Optio
             // RHCS read any unknown recovery policy that contains "disable" as restart-disable.
             let taken = if row.name == "recovery" && written.contains("disable") { "restart-disable" } else { first };
             findings.warning(value.at, format!("{unknown}: {taken} is used")).help(advice);
-            return Some(taken);
+            // This default depends on the protocol, so a mistyped value must count as none.
+            return (row.name != "unproven_fencing").then_some(taken);
         }
         Kind::Words(_, advice) => findings.error(value.at, unknown).help(advice),
         _ => {}

@@ -30,6 +30,8 @@ fn a_host_with_only_a_bmc_is_unprotected_until_that_is_corrected_or_accepted() {
         ("", "<method name='2'><device name='pdu'/><device name='d'/></method>", false),
         ("", "<method name='2'><device name='pdu'/></method>", true),
         ("bmc_only='accept'", "", true),
+        ("", "<method name='2'><device name='sbd'/></method>", false),
+        ("unproven_fencing='acept'", "<method name='2'><device name='sbd'/></method>", false),
         ("unproven_fencing='refuse'", "<method name='2'><device name='sbd'/></method>", false),
         ("unproven_fencing='accept'", "<method name='2'><device name='sbd'/></method>", true),
     ] {

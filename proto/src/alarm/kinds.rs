@@ -308,9 +308,8 @@ Host {
          to do if a watchdog fails](how-to/watchdog.md#if-a-watchdog-fails-to-reset-its-host)."
     FencingUnproven "fencing-unproven" "A fence agent cannot prove that its host is off" []
         "The host relies on [an agent that reports success even if the host keeps \
-         running](reference/fencing.md#agents-that-prove-nothing). By default Belay accepts that as proof, so VMs could run twice. With \
-         `unproven_fencing=\"refuse\"`, they would stay down instead. Give the host a power switch or a watchdog, or accept the risk \
-         with `unproven_fencing=\"accept\"`."
+         running](reference/fencing.md#agents-that-prove-nothing). Its VMs therefore do not fail over or, with \
+         `unproven_fencing=\"warn\"`, could run twice. Give the host a power switch or a watchdog."
     WitnessFails "witness-fails" "A host cannot use a witness" ["belay witness status"]
         "For more than 15 s, a host could not read or write a [witness](guide/how-belay-works.md#the-witness), or the other hosts have not seen its \
          heartbeat there. Nothing is stopped or fenced because of that, and failover still works. But Belay may not notice if a \

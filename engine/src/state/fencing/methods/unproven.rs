@@ -1,20 +1,28 @@
 //! Handles fence agents that report success although the host may still be running, such as `fence_sbd` when no `sbd`
 //! daemon reads its message.
 //!
-//! Earlier releases accepted that as proof, and an upgrade must not take failover away from a cluster that has nothing
-//! else. By default such a method is therefore still accepted, and the host is reported as unprotected. If the host has
-//! an armed watchdog, which is a better proof, the method is skipped instead.
+//! That is no proof, so such a method is skipped unless `unproven_fencing` overrides this. A host that has nothing else is
+//! reported as unprotected.
 
 use crate::state::context::Context;
 use crate::state::membership::Membership;
-use belay_config::model::{Method, UnprovenFencing};
-use belay_proto::NodeId;
+use belay_config::model::{Cluster, Method, UnprovenFencing};
+use belay_proto::{FeatureGate, NodeId};
+
+fn setting(context: &Context, config: &Cluster) -> UnprovenFencing {
+    let refuses = context.has(FeatureGate::UnprovenAgentsAreRefused);
+    config.fence_daemon.unproven_fencing.unwrap_or(if refuses {
+        UnprovenFencing::Refuse
+    } else {
+        UnprovenFencing::Warn
+    })
+}
 
 /// Why Belay skips this method, if it is unproven and the `unproven_fencing` setting rules it out.
 pub(super) fn refusal(context: &Context, membership: &Membership, node: NodeId, method: &Method) -> Option<String> {
     let config = context.cluster()?;
     let device = config.unproven_device(method)?;
-    let is_refused = match config.fence_daemon.unproven_fencing {
+    let is_refused = match setting(context, config) {
         UnprovenFencing::Warn => membership.get(node)?.watchdog.timeout.is_some(),
         UnprovenFencing::Accept => false,
         UnprovenFencing::Refuse => true,
@@ -26,7 +34,7 @@ pub(super) fn refusal(context: &Context, membership: &Membership, node: NodeId, 
 pub(crate) fn risk(context: &Context, membership: &Membership, node: NodeId) -> Option<String> {
     let (config, methods) = (context.cluster()?, &context.host(node)?.methods);
     let agent = &methods.iter().find_map(|method| config.unproven_device(method))?.agent;
-    let effect = match config.fence_daemon.unproven_fencing {
+    let effect = match setting(context, config) {
         _ if config.uses_watchdog(node)
             && membership.get(node).is_some_and(|it| it.watchdog.timeout.is_some() || !it.watchdog.wanted) =>
         {
