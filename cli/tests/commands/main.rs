@@ -19,6 +19,7 @@ mod forecast;
 mod hosts;
 mod import;
 mod json;
+mod leave;
 mod limits;
 mod metrics;
 mod modes;

@@ -250,6 +250,7 @@ fn join_shows_no_key_to_other_users_and_can_be_repeated_after_an_interruption() 
 fn a_host_whose_state_is_a_mount_leaves_and_keeps_no_key_in_use() {
     let host = Host::new("node1");
     fs::write(host.path("bin/systemctl"), "#!/bin/sh\n").unwrap();
+    fs::copy(host.path("bin/systemctl"), host.path("bin/virsh")).unwrap();
     for store in ["first", "second"] {
         host.put("cluster/cluster.conf", CONF);
         host.put("corosync/authkey", "key");

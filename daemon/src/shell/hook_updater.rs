@@ -29,6 +29,7 @@ pub(super) struct HookUpdater {
     has_handed_over: bool,
     /// Sends the names of the protected VMs to a thread that saves them on disk, which may hang.
     keep: Sender<BTreeSet<String>>,
+    #[cfg_attr(not(test), expect(dead_code, reason = "only tests wait for the thread"))]
     keeper: JoinHandle<()>,
 }
 
@@ -131,14 +132,6 @@ impl HookUpdater {
             let written = self.files.set_handed_over(has_handed_over);
             self.log_first_failure(written);
         }
-    }
-
-    /// Removes the protection of all VMs, because this host was removed from the cluster.
-    pub(super) fn forget(self) {
-        self.files.protect_only(&BTreeSet::new());
-        drop(self.keep.send(BTreeSet::new()));
-        drop(self.keep);
-        let _ = self.keeper.join();
     }
 
     fn allow(&mut self, vm: String, start: bool, why: String) {
@@ -291,8 +284,6 @@ mod tests {
 
         end(HookUpdater::new(host.files()));
         assert_eq!(host.names("run"), [TEST, "db1", "web1"], "a daemon that has not joined knows nothing better");
-        HookUpdater::new(host.files()).forget();
-        assert_eq!((host.names("run"), host.names("kept")), (vec![], vec![]));
     }
 
     #[test]

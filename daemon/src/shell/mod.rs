@@ -319,9 +319,7 @@ impl Shell {
         self.leave_ring().await;
         let removed = self.was_removed();
         if removed {
-            if let Some(hook) = self.hook.take() {
-                hook.forget();
-            }
+            // The hook keeps refusing to start the cluster's VMs here, until `belay leave` has undefined them.
             self.stop_corosync().await;
         }
         // Let an agent finish starting a VM, or the hypervisor would be left with a half-created domain.

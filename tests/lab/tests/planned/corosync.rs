@@ -135,6 +135,11 @@ pub(crate) fn remove_and_add(cluster: &Cluster) -> Result<()> {
     ensure!(members(first).contains("2Node"), "{}", members(first));
     until("belayd ends on the host", PATIENCE, || Cluster::daemon(third).ok()?.is_none().then_some(()))?;
     third.must("systemctl disable --now belayd corosync")?;
+    let by_hand = third.run(&format!("belay-libvirt-hook {} prepare", cluster.vms()[0]))?;
+    ensure!(
+        by_hand.stderr.contains("belayd has no quorum here"),
+        "the removed host could start a second copy: {by_hand:?}"
+    );
     cluster.settled(&[first, second], PATIENCE)?;
     ensure!(cluster.processes()? == before, "a VM was moved or started again");
 

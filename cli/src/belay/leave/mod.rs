@@ -1,5 +1,7 @@
-//! `belay leave`: drains this host, removes it from the configuration, stops its cluster services, and moves its
-//! cluster files aside.
+//! `belay leave`: drains this host, removes it from the configuration, stops its cluster services, undefines the
+//! cluster's VMs, and moves its cluster files aside.
+
+mod domains;
 
 use crate::setup::certificates::libvirt::Certificates;
 use crate::setup::firewall;
@@ -19,6 +21,7 @@ use belay_proto::text::word;
 use belay_proto::{NodeMode, Span};
 use belay_system::file::rename;
 use clap::Args;
+use domains::ClusterVms;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -30,7 +33,8 @@ const LEFT: &str = "left";
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The protected VMs are live-migrated to other hosts first, and services restart
-on another host. The command then stops and disables belayd and corosync here.
+on another host. The command then stops and disables belayd and corosync here,
+and undefines the protected VMs in this host's libvirt.
 To remove a host that is dead or unreachable, run `belay node remove HOST` on
 another host.
 
@@ -60,19 +64,27 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
             (None, text.to_owned())
         }
     };
+    let vms = || ClusterVms::read(socket);
+    vms()?.refuse_saved()?;
     if declines(options.yes, &question, console)? {
         return Ok(1);
     }
-    if let Some(name) = own {
-        let status = mode::set(socket, NodeMode::Standby, &name, Some("leaves the cluster"), options.wait, console)?;
+    if let Some(name) = &own {
+        let status = mode::set(socket, NodeMode::Standby, name, Some("leaves the cluster"), options.wait, console)?;
         if status != 0 {
             return Ok(status);
         }
+    }
+    let vms = vms()?;
+    vms.refuse_running()?;
+    if let Some(name) = own {
         // Compute the change again, because another administrator may have changed the configuration since the question
         // was asked.
         change::apply_anew_quietly(socket, |active| removal_of(&name, active), console)?;
     }
     systemctl(&["disable", "--now", "--quiet", "belayd.service", "corosync.service"])?;
+    // The hook refuses to start these VMs until its files are removed below.
+    let report = vms.undefine(&state_dir())?;
     if Certificates::of_this_host().authority().is_some() {
         let _ = refuse_migrations();
     }
@@ -82,6 +94,7 @@ pub(super) fn run(socket: &Path, options: &Leave, console: &mut Console) -> Resu
     let aside = move_state(&state_dir()).map_err(|error| Failure::of_file("move", &state_dir(), &error))?;
     put_aside(&aside)?;
     console.print(&format!("This host is in no cluster now. Its old files are in {}.\n", aside.display()))?;
+    console.print(&report)?;
     console
         .print("To let libvirt stop this host's VMs at shutdown again, run: systemctl enable --now libvirt-guests\n")?;
     console.print("If you do not trust this host any more, run on a member: belay renew\n")?;
@@ -117,7 +130,7 @@ fn move_state(state: &Path) -> io::Result<PathBuf> {
     Ok(inside)
 }
 
-/// Removes the runtime files because of which Belay's libvirt hook would refuse to start the cluster's VMs here.
+/// Removes the runtime files with which Belay's libvirt hook guards the names of the cluster's VMs.
 fn remove_hook_files(run: &Path) -> io::Result<()> {
     for folder in [VMS, PERMITS, ARRIVALS].map(|folder| run.join(folder)) {
         if folder.exists() {
