@@ -134,6 +134,22 @@ fn an_edited_text_is_kept_until_it_is_in_force() {
 }
 
 #[test]
+fn a_new_scsi_device_gets_stable_keys_and_a_persistent_reservation() {
+    let old = r#"<fencedevice name="old" agent="fence_scsi"/></fencedevices>"#;
+    let hosts = Hosts::with(&CONF.replace("</fencedevices>", old));
+    for (name, given, written) in
+        [("s1", "", r#"key_value="hash" aptpl="1"/>"#), ("s2", "key_value=id aptpl=", r#"key_value="id" aptpl=""/>"#)]
+    {
+        let added = hosts.run(1, &format!("belay fence-device add {name} fence_scsi {given} --yes"));
+        assert!(added.status == 0 && hosts.read(1).contains(written), "{added}");
+    }
+    let file = hosts.conf(1).with_file_name("edited.conf");
+    fs::write(&file, hosts.read(1).replace("</fencedevices>", &old.replace("old", "new"))).unwrap();
+    let refused = hosts.run(1, &format!("belay config apply {} --yes", file.display()));
+    assert!(refused.status != 0 && refused.out.matches("this new device could report").count() == 1, "{refused}");
+}
+
+#[test]
 fn vms_hosts_fence_devices_and_domains_are_added_changed_and_removed() {
     let hosts = Hosts::start();
     let mut device = hosts.command(1, "belay fence-device add b3 fence_ipmilan ipaddr=192.0.2.3 passwd --yes");

@@ -16,6 +16,24 @@ impl FenceDevice {
         self.agent == BLOCKLIST_AGENT
     }
 
+    /// The safe settings of `fence_scsi` about which neither the device nor its `uses` say anything, with their values.
+    ///
+    /// Without them, the agent can report "already off" for a host that still writes: its keys change with the order of the
+    /// hosts, and the storage forgets the reservation when it restarts.
+    #[must_use]
+    pub fn missing_safe_settings(&self, uses: &[&Device]) -> Vec<(&'static str, &'static str)> {
+        let is_in = |arguments: &[(String, String)], names: &[&str]| {
+            arguments.iter().any(|(name, _)| names.contains(&name.replace('-', "_").as_str()))
+        };
+        let lacks = |names: &[&str]| {
+            self.known().selects_by == SelectsBy::KeyOrPosition
+                && !is_in(&self.arguments, names)
+                && !uses.iter().any(|used| is_in(&used.arguments, names))
+        };
+        let stable_keys = lacks(&["key", "key_value"]).then_some(("key_value", "hash"));
+        stable_keys.into_iter().chain(lacks(&["aptpl"]).then_some(("aptpl", "1"))).collect()
+    }
+
     /// What the success of the agent says about the host.
     #[must_use]
     pub fn effect(&self) -> FenceEffect {

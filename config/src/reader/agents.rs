@@ -41,6 +41,26 @@ pub fn parameters_of_metadata(text: &str) -> Option<BTreeSet<String>> {
 /// The attributes of `fencedevice` and `device` that are not for the agent, or that every agent accepts.
 const ALWAYS_ACCEPTED: [&str; 7] = ["name", "agent", "nodename", "option", "verbose", "verbose-level", "verbose_level"];
 
+/// An existing device is left alone, because its keys are registered, and its storage may not support `aptpl`.
+fn refuse_unsafe_new_devices(root: Xml<'_>, cluster: &Cluster, before: &Cluster, findings: &mut Findings<'_>) {
+    for device in cluster.fence_devices.values() {
+        let methods = cluster.nodes.values().flat_map(|node| &node.methods).flat_map(|method| &method.devices);
+        let uses = methods.chain(cluster.nodes.values().flat_map(|node| &node.unfence));
+        let missing = device.missing_safe_settings(&Vec::from_iter(uses.filter(|it| it.fence_device == device.name)));
+        if missing.is_empty() || before.fence_devices.get(&device.name).is_some_and(|old| old.agent == device.agent) {
+            continue;
+        }
+        let is_it = |it: &Xml<'_>| xml::is(*it, "fencedevice") && it.attribute("name") == Some(&device.name);
+        let settings = Vec::from_iter(missing.iter().map(|(name, value)| format!("{name}=\"{value}\""))).join(" ");
+        findings
+            .error(
+                xml::tag(root.descendants().find(is_it).unwrap_or(root)),
+                format!("this new device could report \"already off\" for a host that still writes; add {settings}"),
+            )
+            .help("for storage that cannot keep a reservation when it restarts, write aptpl=\"\"");
+    }
+}
+
 impl Reading {
     /// Adds errors for fence devices that would not prove a host down, and warnings for risky ones.
     ///
@@ -62,6 +82,9 @@ impl Reading {
         if let Some(why) = before.and_then(|before| cluster.shifts_keys(before)) {
             findings.error(xml::tag(root), why);
         }
+        if let Some(before) = before {
+            refuse_unsafe_new_devices(root, cluster, before, &mut findings);
+        }
         for node in cluster.nodes.values() {
             let mut power_first = false;
             for used in node.methods.iter().flat_map(|method| &method.devices) {
@@ -78,8 +101,7 @@ impl Reading {
                     }
                     _ if cluster.reservation_key(node, used) == Some(ReservationKey::OfPosition) => (
                         "fence_scsi takes the keys from the order of the hosts, so only the last host can be removed",
-                        "first upgrade Belay on all hosts, and then write key_value=\"hash\" aptpl=\"1\" in the \
-                         <fencedevice>",
+                        "write key_value=\"hash\" aptpl=\"1\" in the <fencedevice>",
                     ),
                     _ if device.parameter(used, "missing_as_off").is_some() => (
                         "with missing_as_off, a host is treated as off if its port is mistyped or it has moved",

@@ -113,14 +113,16 @@ pub(super) fn run(socket: &Path, command: FenceDeviceCommand, console: &mut Cons
         FenceDeviceCommand::Add { name, agent, settings, hosts, test, how } => {
             let with_secrets = |settings| secret_files::in_settings(socket, &name, Some(&agent), settings);
             let arguments = with_secrets(ask_for_missing(settings)?)?;
-            let add_to = |host: &String| -> Result<Edit, Failure> {
+            let use_by = |host: &String| -> Result<_, Failure> {
                 let (host, arguments) = with_settings("--host", host)?;
-                let device = Device { fence_device: name.clone(), arguments: with_secrets(arguments)? };
-                Ok(Edit::AddMethod(host, Method { name: name.clone(), devices: vec![device] }))
+                Ok((host, Device { fence_device: name.clone(), arguments: with_secrets(arguments)? }))
             };
-            let methods = hosts.iter().map(add_to).collect::<Result<Vec<_>, _>>()?;
-            let device = Edit::AddFenceDevice(FenceDevice { name: name.clone(), agent, arguments });
-            let edits = [vec![device], methods].concat();
+            let uses = hosts.iter().map(use_by).collect::<Result<Vec<_>, _>>()?;
+            let mut device = FenceDevice { name: name.clone(), agent, arguments };
+            let missing = device.missing_safe_settings(&Vec::from_iter(uses.iter().map(|(_, used)| used)));
+            device.arguments.extend(missing.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let method = |(host, used)| Edit::AddMethod(host, Method { name: name.clone(), devices: vec![used] });
+            let edits = Vec::from_iter([Edit::AddFenceDevice(device)].into_iter().chain(uses.into_iter().map(method)));
             if how.is_done(socket, &format!("fence device {name}"), &edits, console)? {
                 return Ok(0);
             }

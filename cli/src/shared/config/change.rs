@@ -181,7 +181,9 @@ pub(crate) fn check(
     let ocf_agents = reading.cluster.as_ref().map(|cluster| ocf_agents::ask(cluster)).unwrap_or_default();
     reading.compare_with_agents(text, &agents);
     reading.compare_with_ocf_agents(text, &ocf_agents);
-    let old = before.and_then(|text| belay_config::read(name, text).cluster);
+    // A file names no text that it is based on, but it replaces the active one all the same.
+    let replaced = before.map(str::to_owned).or_else(|| Some(ActiveConfig::ask(socket).ok()?.text));
+    let old = replaced.and_then(|text| belay_config::read(name, &text).cluster);
     reading.check_fencing(text, old.as_deref());
     findings::refuse_new_mistakes(&mut reading, socket);
     let known = before.map(|text| {

@@ -97,7 +97,8 @@ pub(super) fn patch(cluster: &Cluster) -> Result<()> {
 pub(super) fn lun(cluster: &Cluster) -> Result<()> {
     let ([first, _], disk) = (hosts(cluster)?, device::PATH);
     link_lun(cluster)?;
-    let listed = format!(r#"<fencedevice name="scsi" agent="fence_scsi" devices="{disk}"/>"#);
+    let listed =
+        format!(r#"<fencedevice name="scsi" agent="fence_scsi" key_value="hash" aptpl="1" devices="{disk}"/>"#);
     cluster.configure(first, &format!("s,<fencedevices>,&{listed},"))?;
     refuses(first, &give_vote(LUN), "the fence device scsi lists it")?;
     cluster.configure(first, &format!("s,{listed},,"))?;
