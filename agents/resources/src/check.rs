@@ -4,7 +4,7 @@
 use crate::host::program::{PATH, Runner};
 use crate::host::systemd;
 use crate::host::{mounts, nfsd};
-use crate::parts::{address, is_on_mount_of, mount, nfs_server, ocf, script, unit};
+use crate::parts::{address, drbd, is_on_mount_of, mount, nfs_server, ocf, script, unit};
 use crate::{Agent, unmanaged_programs};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::word;
@@ -88,7 +88,9 @@ fn of_resource(resource: &Resource, earlier: &[Resource], runner: &Runner) -> Ve
         },
         ResourceKind::Drbd { resource } => {
             Vec::from_iter(missing_program("drbdadm", "drbd-utils", "drbd-utils").or_else(|| {
-                let error = runner.output(&["drbdadm", "sh-dev", resource]).err()?;
+                let Err(error) = runner.output(&["drbdadm", "sh-dev", resource]) else {
+                    return drbd::Drbd { resource: resource.clone() }.refusal(runner).ok()?.map(missing);
+                };
                 Some(missing(format!(
                     "DRBD does not know the resource {resource} ({error}); describe it in /etc/drbd.d"
                 )))

@@ -4,11 +4,14 @@
 //!
 //! `dlm_controld` writes `key=value` lines to the standard input: `node` is the host's id, and `fail_time` is the Unix
 //! time at which it failed. If the program fails, `dlm_controld` runs it again.
+//!
+//! `drbd-fence-peer` runs it too. DRBD knows only the hostname of its peer, which it passes as `host`.
 
-use crate::shared::client::Client;
+use crate::shared::client::{Client, status_at};
 use crate::shared::console::{Console, Failure};
 use crate::shared::submit::{Submitted, Timeouts, submit};
 use belay_proto::entry::ClusterRequest;
+use belay_proto::text::clean;
 use belay_proto::{Code, NodeId, Span};
 use std::path::Path;
 use std::time::Duration;
@@ -29,6 +32,13 @@ fn wait_for_proof(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     let mut input = String::new();
     console.input.read_to_string(&mut input)?;
     let now = (console.now)().seconds();
+    if let Some(host) = input.strip_prefix("host=").map(str::trim) {
+        let status = status_at(socket).map_err(|error| failed(error.to_string()))?;
+        let members = Vec::from_iter(status.members.iter().map(|member| (member.name.as_str(), member.id)));
+        let node =
+            with_hostname(&members, host).ok_or_else(|| failed(format!("no member is named {}", clean(host))))?;
+        input = format!("node={}", node.0);
+    }
     let (node, failed_ago) = victim(&input, now).ok_or_else(|| {
         failed(
             "no 'node=NUMBER' on the standard input; dlm_controld runs this program, see /etc/dlm/dlm.conf".to_owned(),
@@ -42,6 +52,14 @@ fn wait_for_proof(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
         Ok(Submitted::TimedOut(_)) => Err(failed("no answer".to_owned())),
         Err(error) => Err(failed(error.to_string())),
     }
+}
+
+/// The member with this name or, failing that, the only one whose name differs from it by a domain.
+fn with_hostname(members: &[(&str, NodeId)], host: &str) -> Option<NodeId> {
+    let extends = |long: &str, short: &str| long.strip_prefix(short).is_some_and(|domain| domain.starts_with('.'));
+    let similar = Vec::from_iter(members.iter().filter(|(name, _)| extends(name, host) || extends(host, name)));
+    let only = if let [only] = similar[..] { Some(only) } else { None };
+    members.iter().find(|(name, _)| *name == host).or(only).map(|(_, id)| *id)
 }
 
 /// Parses the host to fence, and how long ago it failed. Without a `fail_time`, it is assumed to have failed just now.
@@ -61,6 +79,14 @@ fn victim(input: &str, now: u64) -> Option<(NodeId, Span)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hostname_finds_its_member_with_or_without_a_domain() {
+        let members = [("a", NodeId(1)), ("b.x", NodeId(2)), ("c.x", NodeId(3)), ("c.y", NodeId(4))];
+        let found =
+            ["a", "a.x", "b", "c.y", "c", "b.y", "ab", ""].map(|host| with_hostname(&members, host).map(|id| id.0));
+        assert_eq!(found, [Some(1), Some(1), Some(2), Some(4), None, None, None, None]);
+    }
 
     #[test]
     fn the_victim_is_read_from_key_value_lines() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drbd {
-    pub(super) resource: String,
+    pub(crate) resource: String,
 }
 
 impl Drbd {
@@ -30,6 +30,19 @@ impl Drbd {
             Some(role) => Ok(Some(role != "Secondary")),
             None => Err(format!("drbdsetup status {} shows no role", self.resource)),
         }
+    }
+
+    /// Why the resource must not be promoted, if it is up here: DRBD would let a primary go on writing without its peer,
+    /// whose outdated disk still counts as up to date.
+    pub(crate) fn refusal(&self, runner: &Runner) -> StepResult<Option<String>> {
+        if self.is_primary(runner)?.is_none() || is_guarded(&runner.output(&["drbdsetup", "show", &self.resource])?) {
+            return Ok(None);
+        }
+        Ok(Some(format!(
+            "DRBD cannot tell whether its disk is outdated. On all hosts, give the resource 'quorum majority' (DRBD 9), or \
+             'fencing resource-and-stonith' and Belay's drbd-fence-peer as its fence-peer handler. Then run: {}",
+            command(&["drbdadm", "adjust", &self.resource])
+        )))
     }
 
     fn drbdadm(&self, action: &str, runner: &Runner) -> StepResult {
@@ -55,14 +68,30 @@ impl Drbd {
     }
 }
 
+/// Whether the output of `drbdsetup show` has a quorum, or a fencing policy that suspends I/O until its handler succeeds.
+/// `resource-only` does not, so a primary would acknowledge writes that its peer lacks.
+fn is_guarded(settings: &str) -> bool {
+    settings.lines().any(|line| match Vec::from_iter(line.split(';').next().unwrap_or(line).split_whitespace())[..] {
+        ["fencing", policy] => policy == "resource-and-stonith",
+        ["quorum", votes] => !["off", "1"].contains(&votes),
+        _ => false,
+    })
+}
+
 impl Actions for Drbd {
     fn identity(&self) -> String {
         format!("drbd {}", self.resource)
     }
 
     fn start(&self, runner: &Runner) -> StepResult {
-        if self.is_primary(runner)?.is_none() {
+        let is_primary = self.is_primary(runner)?;
+        if is_primary.is_none() {
             self.drbdadm("up", runner)?;
+        }
+        if is_primary != Some(true)
+            && let Some(refusal) = self.refusal(runner)?
+        {
+            return Err(refusal);
         }
         self.retry_until_timeout("primary", runner)
     }
@@ -86,6 +115,29 @@ impl Actions for Drbd {
         match self.is_primary(runner)? {
             Some(true) => Ok(()),
             _ => Err(format!("{} is no longer primary", self.resource)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_quorum_or_suspended_io_keeps_an_outdated_disk_from_being_promoted() {
+        for (name, value, expected) in [
+            ("fencing", "resource-and-stonith;", true),
+            ("fencing", "resource-only;", false),
+            ("fencing", "dont-care; # default", false),
+            ("quorum", "majority;", true),
+            ("quorum", "2;", true),
+            ("quorum", "1;", false),
+            ("quorum", "off; # default", false),
+            ("quorum-minimum-redundancy", "2;", false),
+            ("on-no-quorum", "io-error;", false),
+        ] {
+            let shown = format!("resource quorum {{\n    options {{\n        {name:16}\t{value}\n    }}\n}}\n");
+            assert_eq!(is_guarded(&shown), expected, "{shown}");
         }
     }
 }

@@ -7,7 +7,7 @@
 //! default.
 
 pub(crate) mod address;
-mod drbd;
+pub(crate) mod drbd;
 pub(crate) mod mount;
 pub(crate) mod nfs_server;
 pub(crate) mod ocf;

@@ -38,6 +38,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 
 const SCRIPTS: &[Embedded] = embed![
     "packaging/fence_belay_ceph" => "SBINDIR/",
+    "packaging/drbd-fence-peer" => "LIBEXECDIR/",
     "packaging/keep-shutdown-delay" => "LIBEXECDIR/",
     "packaging/libvirt-hook" => "HOOKPROGRAMDIR/belay-libvirt-hook",
     "packaging/load-watchdog-driver" => "LIBEXECDIR/",
