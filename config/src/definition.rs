@@ -39,7 +39,7 @@ use std::fmt;
 pub use cache::disks_without_flushes;
 pub use ceph::CephMonitors;
 pub use chain::{Backing, with_confirmed_chains};
-pub use choices::{choices, with_choices};
+pub use choices::{choices, settled, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
 pub use disks::{

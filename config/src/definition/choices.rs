@@ -7,6 +7,9 @@
 //! Each omitted value is a *gap*, and libvirt's value for it is a *choice*. `choices` reads the choices from the live
 //! XML of the running domain, and `with_choices` inserts them into the definition for the next start.
 //!
+//! A guest can use its hardware before the choices have reached the cluster. The values that would be random on the same
+//! host, MAC addresses and the generation ID, are therefore not left to libvirt: `settled` derives them from the text.
+//!
 //! The key of a choice includes what the definition asked for: `machine q35` may map to `pc-q35-7.2`. If an
 //! administrator asks for something else, the key no longer matches, and libvirt chooses again. The keys are stored, so
 //! their format must not change in later versions.
@@ -19,6 +22,7 @@ use super::{attribute_of, child, children, path, source};
 use crate::edit::replaced;
 use crate::limits::parse_xml;
 use belay_proto::definition::Choices;
+use belay_proto::hash;
 use roxmltree::Node;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -104,6 +108,34 @@ pub fn with_choices(text: &str, choices: &Choices) -> Option<String> {
         });
     }
     (!edits.is_empty()).then(|| replaced(text, edits))
+}
+
+/// The `known` choices, and a derived one for each other gap in `text` that libvirt would fill at random.
+#[must_use]
+pub fn settled(text: &str, known: &Choices, cluster: &str) -> Choices {
+    let Ok(document) = parse_xml(text) else { return known.clone() };
+    let own = document.root_element();
+    let new = gaps(own, None).into_iter().filter_map(|Gap { key, .. }| {
+        let value = derived(cluster, text, &key)?;
+        Some((key, value))
+    });
+    Choices::new(new.chain(known.iter().map(|(key, value)| (key.clone(), value.clone()))).collect())
+}
+
+/// A value that is the same on all hosts, and differs between clusters that share a network.
+///
+/// The UUID is not derived, because libvirt may already have the domain with another one, under which it keeps the TPM.
+fn derived(cluster: &str, text: &str, key: &str) -> Option<String> {
+    // The text comes last, so that it spreads a small difference between two keys over all bits.
+    let hash =
+        |part: &str| [part, key, cluster, text].iter().fold(hash::START, |sum, it| hash::extend(sum, it.as_bytes()));
+    if key.starts_with("mac ") {
+        // libvirt's prefix for QEMU.
+        let [first, second, third, ..] = hash("").to_be_bytes();
+        Some(format!("<mac address='52:54:00:{first:02x}:{second:02x}:{third:02x}'/>"))
+    } else {
+        (key == "genid").then(|| format!("<genid>{:016x}{:016x}</genid>", hash("high"), hash("low")))
+    }
 }
 
 /// All gaps in the configured definition `own`, except PCI addresses. `running` is the live XML when choices are

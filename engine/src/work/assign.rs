@@ -57,6 +57,10 @@ impl State {
         changed |= std::mem::replace(&mut assignments.withdraws_stops, withdraws_stops) != withdraws_stops;
         let hardware_counts = self.overview().context.has(FeatureGate::HardwareCounts);
         changed |= std::mem::replace(&mut assignments.hardware_counts, hardware_counts) != hardware_counts;
+        if let Some(config) = self.overview().context.cluster().filter(|config| config.name != assignments.cluster) {
+            assignments.cluster.clone_from(&config.name);
+            changed = true;
+        }
         changed |= std::mem::take(&mut assignments.hands_over);
         changed |= assign_unmanaged(self, me, assignments);
         changed |= addresses::assign(self.overview(), committed, assignments);

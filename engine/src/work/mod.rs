@@ -267,6 +267,8 @@ pub struct AssignedMobility {
 /// Everything that this host's drivers need from the state. It is cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignments {
+    /// The name of the cluster.
+    pub cluster: String,
     /// All work of this host.
     pub work: Arc<Vec<Work>>,
     /// All services of the configuration, of all kinds.

@@ -48,3 +48,19 @@ fn a_choice_ends_when_the_text_asks_for_something_else() {
         assert!(!filled.contains(gone) && filled.contains("00:01'"), "{filled}");
     }
 }
+
+#[test]
+fn random_values_are_settled_before_the_first_start() {
+    let text = OPEN.replace("<devices>", "<devices><interface type='user'/>");
+    let values = |text: &str, cluster: &str| {
+        let filled = with_choices(text, &settled(text, &Choices::default(), cluster)).unwrap();
+        let document = parse_xml(&filled).unwrap();
+        let random = document.descendants().filter(|node| node.has_tag_name("mac") || node.has_tag_name("genid"));
+        let found = random.map(|node| node.attribute("address").or(node.text()).unwrap().to_owned());
+        found.filter(|value| value != "52:54:00:00:00:0B").collect::<std::collections::BTreeSet<_>>()
+    };
+    assert_eq!(settled(OPEN, &first(), "c"), first(), "a VM that has run keeps its values");
+    let own = values(&text, "c");
+    assert_eq!((own.len(), &own), (3, &values(&text, "c")));
+    assert!(own.is_disjoint(&values(&text, "d")) && own.is_disjoint(&values(&text.replace(">a<", ">b<"), "c")));
+}

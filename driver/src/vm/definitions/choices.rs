@@ -5,7 +5,7 @@
 //! later. So the guest sees the same hardware on every host.
 
 use super::{Definitions, is_running_here};
-use belay_config::definition::{choices, with_choices};
+use belay_config::definition::{choices, settled, with_choices};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::ServiceName;
 use belay_proto::agent::{CallKind, DomainDefinition};
@@ -17,7 +17,8 @@ impl Definitions {
     pub(in crate::vm) fn add_choices(&self, what: &mut CallKind) {
         let filled = |name: &str, xml: &str| {
             let assigned = self.assignments.services.get(&ServiceName::of_kind(&self.kind, name).ok()?)?;
-            with_choices(xml, assigned.definition.as_ref()?.choices.as_ref()?)
+            let known = assigned.definition.as_ref()?.choices.as_ref()?;
+            with_choices(xml, &settled(xml, known, &self.assignments.cluster))
         };
         match what {
             CallKind::Start { name, xml, .. } | CallKind::Define { name, xml, .. } => {
