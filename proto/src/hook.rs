@@ -8,7 +8,7 @@
 //! | `/run/belay/vms/uuid=UUID` | A protected VM has this UUID. The second line says why a domain with another name must not start |
 //! | `/run/belay/alive` | Until when `belayd` counts as alive, and whether it has quorum |
 //! | `/run/belay/permits/NAME` | Until when libvirt may start the VM in any case. With the word [`ALONE`], only while `belayd` has no quorum here |
-//! | `/run/belay/arrivals/NAME` | The hook's own note: until when it expects the start of a migrating VM |
+//! | `/run/belay/arrivals/NAME` | The hook's own note: until when it expects the start of a migrating VM, and then that it has admitted one |
 //! | `/run/belay/handed-over` | Empty, and read only by `belayd`. While it exists, `belayd` does not count as alive |
 //! | `/var/lib/belay/vms/NAME`, `uuid=UUID` | Empty. Protects the VM after a boot, until `belayd` has joined |
 //!

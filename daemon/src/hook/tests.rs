@@ -4,6 +4,7 @@ use super::*;
 use belay_proto::hook::{ALONE, BLIND, TEST, WORKS, by_uuid};
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+use std::time::SystemTime;
 use tempfile::TempDir;
 
 /// The operations for which libvirt 9 calls the hook ("Hooks for specific system management" in its documentation).
@@ -34,6 +35,8 @@ impl Host {
         let path = |name: &str| folder.path().join(name).display().to_string();
         let hook = hook.replace("=/run/belay", &format!("={}", path("run")));
         let hook = hook.replace("=/var/lib/belay", &format!("={}", path("kept")));
+        let hook = hook.replace("=/etc/libvirt/qemu", &format!("={}", path("definitions")));
+        let hook = hook.replace("=/run/libvirt/qemu", &format!("={}", path("states")));
         fs::write(path("hook"), hook).unwrap();
         fs::set_permissions(path("hook"), fs::Permissions::from_mode(0o755)).unwrap();
         let files = HookFiles::new(&folder.path().join("run"), &folder.path().join("kept"));
@@ -74,6 +77,14 @@ impl Host {
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.success(), said.is_empty(), "{said}");
         if output.status.success() { Ok(()) } else { Err(said) }
+    }
+
+    /// Writes one of libvirt's files about web1.
+    fn libvirt_writes(&self, folder: &str, text: &str) -> File {
+        let folder = self.folder.path().join(folder);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join("web1.xml"), text).unwrap();
+        File::open(folder.join("web1.xml")).unwrap()
     }
 
     fn refused(&self, vm: &str) -> Vec<&'static str> {
@@ -157,6 +168,32 @@ fn a_migration_may_arrive_once() {
     }
     host.files.alive(LONG, false).unwrap();
     host.ask("web1", "migrate").expect("an administrator may move a VM without quorum");
+}
+
+#[test]
+fn a_start_after_an_offline_migration_is_refused() {
+    let host = Host::protecting(false);
+    host.ask("web1", "migrate").unwrap();
+    host.libvirt_writes("definitions", "<domain/>").set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
+    assert_eq!(host.ask("web1", "prepare").unwrap_err(), "\nIt runs on node2.");
+}
+
+#[test]
+fn a_start_that_has_passed_for_a_migration_is_ended() {
+    let host = Host::protecting(false);
+    for (job, is_migration) in [("  <job type='none' async='migration in' phase='prepare'>\n", true), ("", false)] {
+        host.ask("web1", "migrate").unwrap();
+        host.ask("web1", "prepare").unwrap();
+        host.libvirt_writes("states", &format!("<domstatus>\n{job}  <domain type='kvm' id='1'>\n"));
+        assert_eq!(host.ask("web1", "started").is_ok(), is_migration);
+    }
+    // The note of a migration that has failed later must not end a start that Belay allows.
+    host.ask("web1", "migrate").unwrap();
+    host.ask("web1", "prepare").unwrap();
+    host.protects("web1", true, "");
+    for operation in ["prepare", "started"] {
+        host.ask("web1", operation).unwrap();
+    }
 }
 
 #[tokio::test]

@@ -19,6 +19,10 @@ pub(crate) fn starts_by_hand(cluster: &Cluster) -> Result<()> {
     refused(second, &start, &to_move)?;
     refused(second, &create, &to_move)?;
 
+    // For libvirt's hook, a start looks like the second half of a migration.
+    first.must(&format!("virsh migrate --offline --persistent {VM} qemu+tcp://{}/system", second.name))?;
+    refused(second, &start, &to_move)?;
+
     // On its own host an administrator may stop and start it.
     first.must(&format!("belay freeze vm:{VM} && virsh destroy {VM}"))?;
     until("it has ended", PATIENCE, || cluster.watch.on(&first.name).iter().all(|copy| copy.vm != VM).then_some(()))?;
