@@ -171,11 +171,14 @@ fn a_migration_may_arrive_once() {
 }
 
 #[test]
-fn a_start_after_an_offline_migration_is_refused() {
-    let host = Host::protecting(false);
-    host.ask("web1", "migrate").unwrap();
-    host.libvirt_writes("definitions", "<domain/>").set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
-    assert_eq!(host.ask("web1", "prepare").unwrap_err(), "\nIt runs on node2.");
+fn a_start_after_an_offline_migration_is_refused_but_no_arrival_after_the_clock_was_set_back() {
+    let (host, now, hour) = (Host::protecting(false), SystemTime::now(), Duration::from_secs(3600));
+    for (defined, refusal) in [(now - hour, Some("\nIt runs on node2.")), (now + hour, None)] {
+        host.ask("web1", "migrate").unwrap();
+        File::open(host.folder.path().join("run/arrivals/web1")).unwrap().set_modified(now - hour * 2).unwrap();
+        host.libvirt_writes("definitions", "<domain/>").set_modified(defined).unwrap();
+        assert_eq!(host.ask("web1", "prepare").err().as_deref(), refusal);
+    }
 }
 
 #[test]
