@@ -40,7 +40,8 @@ impl Drbd {
         }
         Ok(Some(format!(
             "DRBD cannot tell whether its disk is outdated. On all hosts, give the resource 'quorum majority' (DRBD 9), or \
-             'fencing resource-and-stonith' and Belay's drbd-fence-peer as its fence-peer handler. Then run: {}",
+             'fencing resource-and-stonith' and Belay's drbd-fence-peer as its fence-peer handler (only DRBD 8.4). \
+             Then run: {}",
             command(&["drbdadm", "adjust", &self.resource])
         )))
     }
