@@ -214,7 +214,9 @@ impl Sim {
                 let lists = self.has_snapshots(*host, &vm.name)
                     && record.host_history.snapshots_on.is_none_or(|newest| newest == *host);
                 let has_it = record.host_history.ran_on == Some(*host) || record.phase.may_run_on(*host);
-                defines && !lists && !has_it && !self.broken.contains_key(host)
+                // No program can undefine a running domain safely, because libvirt then deletes its TPM when it ends.
+                let runs = self.hosts.get(host).is_some_and(|it| it.hypervisor.domains.contains_key(vm.name.as_str()));
+                defines && !lists && !has_it && !runs && !self.broken.contains_key(host)
             };
             if let Some(host) = self.hosts.keys().find(|host| defined(host)) {
                 return Some(format!("libvirt on node{host} still defines {service}"));
