@@ -141,7 +141,8 @@ fn a_new_scsi_device_gets_stable_keys_and_a_persistent_reservation() {
         [("s1", "", r#"key_value="hash" aptpl="1"/>"#), ("s2", "key_value=id aptpl=", r#"key_value="id" aptpl=""/>"#)]
     {
         let added = hosts.run(1, &format!("belay fence-device add {name} fence_scsi {given} --yes"));
-        assert!(added.status == 0 && hosts.read(1).contains(written), "{added}");
+        assert_eq!(added.status, 0, "{added}");
+        hosts.until("the device to be in the file", || hosts.read(1).contains(written));
     }
     let file = hosts.conf(1).with_file_name("edited.conf");
     fs::write(&file, hosts.read(1).replace("</fencedevices>", &old.replace("old", "new"))).unwrap();
