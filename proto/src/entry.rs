@@ -223,6 +223,14 @@ pub enum EntryPayload {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         claims: Option<DiskClaims>,
     },
+    /// The file of a VM's definition has a text that the cluster has not stored yet. Hosts report this only for a VM that
+    /// has been edited in libvirt.
+    FileRead {
+        /// The VM.
+        vm: ServiceName,
+        /// The text of the file.
+        text: DefinitionText,
+    },
     /// A VM that was running before it was protected runs with another definition than the one for its next start.
     StartedWith {
         /// The VM.

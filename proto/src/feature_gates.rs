@@ -367,6 +367,10 @@ rules! {
         UnheardHostsHoldStarts,
         /// By default, the success of a fence agent that is known to prove nothing was accepted as proof.
         UnprovenAgentsAreRefused,
+        /// Only a `cluster.conf` from `belay init` adopted edits, gave a silent host time, reserved memory, released NFS
+        /// locks and rode out an outage. A guest that had powered itself off was restarted, an edit of a VM with a file
+        /// waited for an administrator, and a VM could be frozen on a host that was shutting down.
+        DefaultsAreSafe,
     }
 }
 

@@ -13,7 +13,7 @@ use belay_config::model::{Balance, Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventId;
 
-use belay_proto::{FeatureGate, Index, NodeId, Protocol, ServiceName, Span, Timestamp};
+use belay_proto::{FeatureGate, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -64,6 +64,9 @@ pub(crate) struct Context {
     /// A tie-breaker has replaced `two_node`, but the other host may not have stored that yet, and may go on alone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) leaves_two_node: bool,
+    /// With `two_node`, the last term in which an administrator has changed something (`replica/voter.rs`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_request: Option<Term>,
     /// Set in the copy of the state on which `what_if` plays the loss of a host. A VM then has a place only where the
     /// memory pools have room for it, although the real cluster may try another host as a last resort.
     #[serde(skip)]
@@ -222,6 +225,7 @@ belay_proto::since! {
         POWER: shutdown, hosts_shut_down, hosts_go_in_a_row, wall_clock;
         V0_3: patch, balances_at;
         V0_4: witnesses, leaves_two_node;
+        V0_6: last_request;
         [skipped: predicts_failover, protocol, config, rules]
     }
 }

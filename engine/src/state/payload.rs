@@ -11,7 +11,7 @@ use super::{ROUNDS_KEPT, State, fencing, membership, renamed, snapshot, view};
 use crate::life::Phase;
 use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
-use belay_proto::{BootId, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
+use belay_proto::{BootId, ClusterRequest, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
 use fencing::watchdog;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +34,7 @@ impl State {
             EntryPayload::View(view) => {
                 self.context.witnesses.open_term(self.context.index);
                 self.apply_view(view);
+                self.provide_migration_keys();
             }
             EntryPayload::Config { text } => self.apply_config(text, entry.from),
             EntryPayload::Request { id, by, request } => self.apply_request(entry.from, id, by, request),
@@ -63,6 +64,7 @@ impl State {
                 if self.context.host(entry.from).is_some() {
                     self.corosync.note_file(&mut self.context, entry.from, file);
                     self.review_corosync();
+                    self.provide_migration_keys();
                 }
             }
             EntryPayload::CorosyncRead { text, trouble } => {
@@ -98,6 +100,7 @@ impl State {
             EntryPayload::Edited { vm, version, text, claims } => {
                 self.apply_edit(entry.from, vm, *version, text, claims.as_ref());
             }
+            EntryPayload::FileRead { vm, text } => self.edit_definitions().apply_file(entry.from, vm, text),
             EntryPayload::StartedWith { vm, text } => self.apply_started_with(entry.from, vm, text),
             EntryPayload::SetAside { vm, text } => {
                 self.edit_definitions().apply_set_aside(entry.from, vm, text.as_ref())
@@ -176,6 +179,10 @@ impl State {
             return;
         }
         self.requests.receive(&self.context, via, id, by, request);
+        // These come from programs, and change nothing that a host must not forget.
+        if !matches!(request, Request::Cluster(ClusterRequest::CheckVms {} | ClusterRequest::AwaitDown { .. })) {
+            self.note_request();
+        }
         match request {
             Request::Cluster(request) => self.apply_cluster_request(id, (via, by), request),
             Request::Service(request) => {
@@ -186,6 +193,13 @@ impl State {
                     self.answer(id, Code::NoService, format!("there is no service {name}"));
                 }
             }
+        }
+    }
+
+    /// Records that an administrator has changed something in this term, if a host could do that alone.
+    pub(super) fn note_request(&mut self) {
+        if self.context.two_node() && self.context.has(FeatureGate::DefaultsAreSafe) {
+            self.context.last_request = Some(self.term);
         }
     }
 

@@ -45,6 +45,9 @@ impl State {
         if gains(FeatureGate::ServicesRun) {
             super::resource_groups::after_upgrade(self);
         }
+        if gains(FeatureGate::DefaultsAreSafe) {
+            self.read_config_again();
+        }
         if is_upgrade && gains(FeatureGate::HardwareCounts) {
             // Hosts report the huge pages of running VMs, but only the definition has those of a stopped one.
             for (vm, text) in self.definitions.texts() {
@@ -60,6 +63,15 @@ impl State {
             }
             // The older protocol could not carry UUIDs, so ask all hosts to report again.
             self.membership.request_inventories(self.term);
+        }
+    }
+
+    /// Gives the active configuration the meaning that it has with the active protocol.
+    fn read_config_again(&mut self) {
+        let text = self.context.config_text.clone();
+        if let Ok(config) = super::resource_groups::read_in_force(&self.context, &text) {
+            self.context.configure(&text, config);
+            self.services.rebuild_index(&self.context);
         }
     }
 }

@@ -63,6 +63,10 @@ Urgent {
         "After a boot, a host of a two-node cluster has no quorum until it has seen the other host, so it starts no VMs. Start the \
          other host. If that host is off and will stay off, [continue without it](how-to/two-hosts.md#one-of-two-hosts-starts-alone) with \
          `belay start-alone`."
+    StateIsOutdated "state-is-outdated" "One host of a two-node cluster has missed changes" []
+        "The witness shows that the other host has accepted a command while this one was away, so this host starts no VMs. It \
+         might start one that was disabled. Start the other host. If that host is off and will stay off, \
+         [continue without its changes](how-to/two-hosts.md#one-of-two-hosts-starts-alone) with `belay start-alone`."
     WitnessRefuses "witness-refuses" "Half of the cluster does not get the witness's vote" []
         "The hosts that this host can reach have exactly half of the votes, and the [tie-breaker](how-to/two-hosts.md#the-witness-as-a-tie-breaker) does not let them \
          go on, so they start no VMs. Either the witness does not work, or the other hosts have gone on alone, and may have accepted \

@@ -55,7 +55,7 @@ const NAMES: &str = "
     program-unmanaged qemu-hangs
     removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited
     service-down service-flawed service-has-copy service-keeps-failing service-not-stopped service-partial service-state-lost
-    service-unprotected services-locked snapshots-refused state-lost status-program-fails stopped-vm-runs storage-hangs
+    service-unprotected services-locked snapshots-refused state-is-outdated state-lost status-program-fails stopped-vm-runs storage-hangs
     storage-needs-host store-not-writable store-too-new tap-loose too-few-daemons unit-inactive vm-breaks-rule vm-down vm-files-on-one-host
     vm-frozen-by-belay vm-keeps-crashing vm-left-cluster vm-not-stopped vm-ran-twice vm-renamed vm-runs-twice vm-unprotected
     vms-conflict witness-fails witness-refuses";

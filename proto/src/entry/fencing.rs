@@ -49,6 +49,11 @@ pub enum SignOfLife {
         /// The device.
         device: String,
     },
+    /// A fence device has refused the login.
+    LoginRefused {
+        /// The device.
+        device: String,
+    },
     /// On which corosync links the host still answers.
     Links {
         /// The numbers of the links on which it answers.

@@ -4,6 +4,7 @@ use super::{
     Departure, DeviceProblem, Entry, EntryPayload, FenceOutcome, GoneReason, Member, Observation, Presence, SignOfLife,
     View, WorkOutcome,
 };
+use crate::fence_fault::{DeviceFault, MethodFault};
 use crate::pause::PauseReason;
 use crate::{Protocol, Since};
 
@@ -27,6 +28,7 @@ crate::since! {
         V0_4: DisksInUse { vm, claims }, UnprotectedDisks { claims }, Addresses(addresses), ResourceAgent { is_dead },
             Witness(report);
         V0_5: Edited { vm, version, text, claims }, StartedWith { vm, text }, Nfs(client);
+        V0_6: FileRead { vm, text };
         NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }
@@ -52,7 +54,7 @@ crate::since! {
     enum GoneReason { FIRST: Died, GuestShutdown, Missing, Migrated; LOCAL_STATE: Saved, Interrupted, Halted; }
     struct DeviceProblem { FIRST: node, device, says_off, reason; V0_3: fault, off_during; V0_4: port; V0_5: is_unconfirmed; }
     struct Presence { V0_3: since, version; }
-    enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; }
+    enum SignOfLife { FIRST: PoweredOn { device }, Links { up, down }; POWER: AfterOff, Outlived { method }, StayedInRing { method }; V0_6: LoginRefused { device }; }
     enum FenceOutcome {
         FIRST: Confirmed { method, switch_on }, FoundOff { method }, WatchdogFired, Failed { reason; V0_3: faults },
             SwitchedOn, StaysOff { reason };
@@ -60,10 +62,24 @@ crate::since! {
 }
 
 impl EntryPayload {
+    fn device_faults(&mut self) -> Vec<&mut DeviceFault> {
+        match self {
+            Self::DevicesChecked { problems, .. } => problems.iter_mut().filter_map(|it| it.fault.as_mut()).collect(),
+            Self::FenceOutcome { outcome: FenceOutcome::Failed { faults, .. }, .. } => faults
+                .iter_mut()
+                .filter_map(|it| if let MethodFault::Device { fault, .. } = it { Some(fault) } else { None })
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Converts a report to the closest equivalent that members with this protocol understand.
     #[must_use]
     pub fn for_members_with(mut self, protocol: Protocol) -> Self {
         self.drop_newer_fields(protocol);
+        for fault in self.device_faults().into_iter().filter(|fault| !protocol.carries(&**fault)) {
+            *fault = DeviceFault::NoAccess;
+        }
         if let Self::Checked { found: Some(found), .. } = &mut self {
             // Drop only the findings that are too new. Without the report, the round of checks would never complete.
             found.retain(|found| protocol.carries(found));

@@ -162,7 +162,7 @@ V0_3 {
             "A VM starts without a change that was made in libvirt. The cluster keeps that change for `belay vm adopt`."
         DisksChanged "disks-changed" Notice "A VM now uses different disk images, for example after a snapshot."
         Saved "saved" Notice "An administrator saved a VM with `virsh`."
-        PoweredOff "powered-off" Notice "A guest powered itself off, and stays off because of `guest_shutdown=\"stop\"`."
+        PoweredOff "powered-off" Notice "A guest powered itself off, and stays off until it is started."
         Died "died" Warning "A VM crashed or exited unexpectedly."
         Missing "missing" Warning
             "A VM is no longer on its host, for example after a migration with `virsh`. Belay asks the other hosts whether they are \

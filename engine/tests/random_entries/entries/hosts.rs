@@ -188,6 +188,7 @@ impl EntryGenerator<'_, '_> {
             by_hand,
             trouble,
             migration_keys: false,
+            wants_migration_keys: false,
         })
     }
 

@@ -155,6 +155,7 @@ pub(crate) fn kind(what: &EntryPayload) -> &'static str {
         EntryPayload::TapPutBack(_) => "tap put back",
         EntryPayload::FoundDefinition { .. }
         | EntryPayload::Edited { .. }
+        | EntryPayload::FileRead { .. }
         | EntryPayload::StartedWith { .. }
         | EntryPayload::SetAside { .. }
         | EntryPayload::Choices { .. } => "found definition",

@@ -486,6 +486,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let version = if self.dice.once_in(5) { u64::MAX } else { version };
         let text = if self.dice.once_in(3) { None } else { Some(self.definition(&vm)) };
         match self.dice.below(5) {
+            0 if self.dice.once_in(3) => EntryPayload::FileRead { vm, text: text.unwrap_or_default() },
             0 => EntryPayload::SetAside { vm, text },
             1 => EntryPayload::Choices { vm, choices: std::sync::Arc::new([(self.text(), self.text())].into()) },
             2 if version % 4 == 3 => EntryPayload::StartedWith { vm, text: text.unwrap_or_default() },
@@ -516,7 +517,11 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
         let part = [Part::Tpm, Part::Variables, Part::Snapshots, Part::Checkpoints][self.dice.below(4)];
         let files = if self.dice.once_in(4) { Err(self.text()) } else { Ok(self.text().into()) };
         let storage = if self.dice.once_in(4) { Some(self.text()) } else { None };
-        let carried = if self.dice.once_in(5) { None } else { Some(LocalStateItem { files, storage, changed: None }) };
+        let carried = if self.dice.once_in(5) {
+            None
+        } else {
+            Some(LocalStateItem { files, storage, changed: None, deleted: false })
+        };
         EntryPayload::Carried { vm, epoch, part, carried }
     }
 }
