@@ -10,6 +10,7 @@ pub mod activity;
 pub mod address;
 pub mod bridge;
 pub mod bus;
+pub mod certificate;
 pub mod device;
 pub mod emulator;
 pub mod file;

@@ -81,7 +81,7 @@ bmc trusted password"#;
             ("mismatch", &["not the one that you gave", NO_DEVICE]),
             ("requests", &["GET /redfish/v1/ ", "!Systems"]),
             ("login", &["Check the password", NO_DEVICE]),
-            ("accepted", &[stored, r#"ssl_insecure="1""#, "will NOT verify"]),
+            ("accepted", &[stored, r#"ssl_insecure="1" ssl_fingerprint="#, "compare the fingerprint"]),
             ("swapped", &["does not match pinned public key", NO_DEVICE]),
             ("trusted", &[stored, r#"ssl_secure="1""#, "!insecure"]),
         ],

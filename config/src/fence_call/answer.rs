@@ -7,6 +7,19 @@ use belay_proto::fence_fault::DeviceFault;
 /// the word "off", because it quotes the script or lists its actions.
 const FAILURES: [&str; 4] = ["Failed:", "syntax error", "Syntax error", "usage:"];
 
+/// What `ipmitool -v` prints for a wrong password or user, with IPMI 2.0 and 1.5. And the HTTP statuses for that, as a verbose
+/// `fence_redfish` logs them.
+const REFUSALS: [&str; 6] = [
+    "RAKP 2 HMAC is invalid",
+    "unauthorized name",
+    "Invalid user name",
+    "Activate Session command failed",
+    "HTTP/1.1\" 401 ",
+    "HTTP/1.1\" 403 ",
+];
+/// A timeout, or an error of `ipmitool` before it has sent any credentials.
+const NO_ANSWER: [&str; 3] = ["Connection timed out", "Get Auth Capabilities", "Could not open socket"];
+
 /// What a device says about a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Power {
@@ -39,11 +52,14 @@ pub fn was_already_off(output: &str) -> bool {
 /// Classifies a failure by the agent's output, because agents exit with 1 for all failures.
 #[must_use]
 pub fn fault(output: &str) -> DeviceFault {
-    if output.contains("Connection timed out") {
+    let has = |texts: &[&str]| texts.iter().any(|text| output.contains(text));
+    if has(&REFUSALS) {
+        DeviceFault::Refused
+    } else if has(&NO_ANSWER) {
         DeviceFault::Silent
-    } else if output.contains("Unable to connect/login") || output.contains("Unable to obtain correct plug status") {
+    } else if has(&["Unable to connect/login", "Unable to obtain correct plug status"]) {
         DeviceFault::NoAccess
-    } else if ["No route to host", "Network is unreachable"].iter().any(|error| output.contains(error)) {
+    } else if has(&["No route to host", "Network is unreachable", "Connection refused"]) {
         // Agents that use HTTP pass on the kernel's error.
         DeviceFault::Silent
     } else {

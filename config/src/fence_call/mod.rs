@@ -3,6 +3,8 @@
 
 mod answer;
 mod input;
+mod secrets;
 
 pub use answer::{Power, fault, power, was_already_off};
 pub use input::{InputError, action, arguments, text, with_action};
+pub use secrets::{FINGERPRINT, IPMITOOL_WRAPPER, Input, confirmed_certificate, input};

@@ -39,7 +39,16 @@ pub fn parameters_of_metadata(text: &str) -> Option<BTreeSet<String>> {
 }
 
 /// The attributes of `fencedevice` and `device` that are not for the agent, or that every agent accepts.
-const ALWAYS_ACCEPTED: [&str; 7] = ["name", "agent", "nodename", "option", "verbose", "verbose-level", "verbose_level"];
+const ALWAYS_ACCEPTED: [&str; 8] = [
+    "name",
+    "agent",
+    "nodename",
+    "option",
+    "verbose",
+    "verbose-level",
+    "verbose_level",
+    crate::fence_call::FINGERPRINT,
+];
 
 /// An existing device is left alone, because its keys are registered, and its storage may not support `aptpl`.
 fn refuse_unsafe_new_devices(root: Xml<'_>, cluster: &Cluster, before: &Cluster, findings: &mut Findings<'_>) {

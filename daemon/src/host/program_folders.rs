@@ -42,7 +42,7 @@ pub(super) fn below(etc: &Path) -> Vec<Finding> {
             Skip::NotExecutable => naming == Naming::PatchSteps || is_script(path),
             Skip::Mark(_) | Skip::NoStep => true,
         });
-        let unfit = listing.programs.values().filter_map(|path| Hook::new(path, naming).check().err());
+        let unfit = listing.programs.values().filter_map(|path| Hook::new(path).check().err());
         let texts = listing.warnings().chain(unfit.map(|error| error.to_string())).take(FINDINGS_PER_FOLDER_MAX);
         found.extend(texts.map(|text| Finding::new(FindingKind::SkippedProgram, clean(&text))));
     }

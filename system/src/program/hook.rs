@@ -1,7 +1,7 @@
 //! Decides whether a hook can run, and runs it. `belay doctor` asks the same question in advance.
 
-use super::{Finished, Naming, Program, RunError};
-use crate::file::{open, open_protected};
+use super::{Finished, Program, RunError};
+use crate::file::open_protected;
 use crate::secrets::Secrets;
 use std::ffi::OsStr;
 use std::io::{ErrorKind, Read};
@@ -16,7 +16,6 @@ const FIRST_LINE_MAX: u64 = 256;
 #[derive(Clone, Copy, Debug)]
 pub struct Hook<'a> {
     path: &'a Path,
-    naming: Naming,
     wrapper: &'a [&'a str],
 }
 
@@ -37,10 +36,10 @@ pub enum HookError {
 }
 
 impl<'a> Hook<'a> {
-    /// A hook from a directory with this naming.
+    /// The hook with this path.
     #[must_use]
-    pub fn new(path: &'a Path, naming: Naming) -> Self {
-        Self { path, naming, wrapper: &[] }
+    pub fn new(path: &'a Path) -> Self {
+        Self { path, wrapper: &[] }
     }
 
     /// Runs it as the last argument of this command.
@@ -51,22 +50,14 @@ impl<'a> Hook<'a> {
 
     /// Checks that only root can change the hook, and that the interpreter of a script exists.
     ///
-    /// Anybody may own a hook in `hooks.d`. Released versions run such a hook, and it may be the one that sends the
-    /// alarms.
-    ///
     /// # Errors
     /// When it must not or cannot run.
     pub fn check(self) -> Result<(), HookError> {
         let unfit = |reason| HookError::Unfit { path: self.path.display().to_string(), reason };
-        let file = match self.naming {
-            Naming::Hooks => open(self.path).ok(),
-            Naming::Any | Naming::PatchSteps => Some(open_protected(self.path).map_err(|it| unfit(it.to_string()))?),
-        };
+        let file = open_protected(self.path).map_err(|it| unfit(it.to_string()))?;
         let mut start = Vec::new();
-        if let Some(file) = file {
-            // If the file cannot be read, running it will tell why.
-            let _ = file.take(FIRST_LINE_MAX).read_to_end(&mut start);
-        }
+        // If the file cannot be read, running it will tell why.
+        let _ = file.take(FIRST_LINE_MAX).read_to_end(&mut start);
         interpreter_problem(&start).map_or(Ok(()), |reason| Err(unfit(reason)))
     }
 
@@ -115,34 +106,33 @@ mod tests {
     const LONG: Duration = Duration::from_secs(600);
 
     /// Runs a hook with this mode and text, and returns its output or the error.
-    fn run(naming: Naming, mode: &str, text: &str) -> String {
+    fn run(mode: &str, text: &str) -> String {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("hook");
         // If this process wrote the file, a fork in another test could keep it open, and running it would fail with
         // ETXTBSY.
         Program::of_words(["install", "--mode", mode, "/dev/stdin"], LONG).arg(&path).input(text).run().unwrap();
-        Hook::new(&path, naming).run(LONG, |hook| hook).map_or_else(|error| error.to_string(), |ended| ended.stdout)
+        Hook::new(&path).run(LONG, |hook| hook).map_or_else(|error| error.to_string(), |ended| ended.stdout)
     }
 
     #[test]
     fn a_hook_that_cannot_run_is_refused_with_the_cause() {
-        for (naming, mode, text, expected) in [
-            (Naming::Any, "755", "#! /bin/sh -e\necho ran", "ran"),
-            (Naming::Any, "755", "#!/usr/bin/env sh\necho ran", "ran"),
-            (Naming::Any, "757", "#!/bin/sh\necho ran", "hook is not run: every user can change"),
-            (Naming::Hooks, "757", "#!/bin/sh\necho ran", "ran"),
-            (Naming::Hooks, "755", "#!/bin/sh\r\necho ran\r\n", "Windows line ends"),
-            (Naming::Any, "755", "#!/usr/bin/env sh\r\necho ran\r\n", "Windows line ends"),
-            (Naming::PatchSteps, "755", "#!/no/python -u\n", "its interpreter /no/python does not exist"),
+        for (mode, text, expected) in [
+            ("755", "#! /bin/sh -e\necho ran", "ran"),
+            ("755", "#!/usr/bin/env sh\necho ran", "ran"),
+            ("757", "#!/bin/sh\necho ran", "hook is not run: every user can change"),
+            ("755", "#!/bin/sh\r\necho ran\r\n", "Windows line ends"),
+            ("755", "#!/usr/bin/env sh\r\necho ran\r\n", "Windows line ends"),
+            ("755", "#!/no/python -u\n", "its interpreter /no/python does not exist"),
         ] {
-            let found = run(naming, mode, text);
+            let found = run(mode, text);
             assert!(found.contains(expected), "{text:?}: {found}");
         }
     }
 
     #[test]
     fn passwords_in_the_output_are_hidden() {
-        let found = run(Naming::Any, "755", "#!/bin/sh\necho https://me:hunter22@ups/");
+        let found = run("755", "#!/bin/sh\necho https://me:hunter22@ups/");
         assert!(found.contains("ups") && !found.contains("hunter22"), "{found}");
     }
 }

@@ -44,6 +44,7 @@ const SCRIPTS: &[Embedded] = embed![
     "packaging/load-watchdog-driver" => "LIBEXECDIR/",
     "packaging/nfs-expire" => "LIBEXECDIR/",
     "packaging/put-tap-back" => "LIBEXECDIR/",
+    "packaging/run-ipmitool" => "LIBEXECDIR/",
     "packaging/health.d/bmc" => "LIBEXECDIR/health.d/",
     "packaging/patch.d/after-ceph" => "LIBEXECDIR/patch.d/",
     "packaging/patch.d/before-ceph" => "LIBEXECDIR/patch.d/",

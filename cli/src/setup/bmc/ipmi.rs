@@ -76,7 +76,9 @@ pub(super) fn arguments(login: &Login<'_>, levels: Levels, host: &str) -> Result
                 Ok(power) => return ensure_on(power, host).map(|()| device),
                 // No other setting would help, and BMCs lock an account after a few failed logins.
                 Err(error) if error.said.contains(WRONG_PASSWORD) => return Err(LOGIN_FAILED.to_owned()),
-                Err(error) if fence_call::fault(&error.said) == DeviceFault::NoAccess => {
+                Err(error)
+                    if matches!(fence_call::fault(&error.said), DeviceFault::Refused | DeviceFault::NoAccess) =>
+                {
                     LOGIN_FAILED.clone_into(&mut cause)
                 }
                 Err(error) => cause = error.to_string(),

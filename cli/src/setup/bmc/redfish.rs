@@ -4,8 +4,8 @@
 //!
 //! * Without `systems_uri`, it switches the last system that the BMC lists. So that setting is always stored.
 //! * It either verifies the certificate against the host's trusted authorities, or not at all (`ssl_insecure`). Belay
-//!   could make the BMC's own certificate such an authority, but a BMC that renews it could then no longer fence. So a
-//!   fingerprint protects only the requests of the setup itself, and is not stored.
+//!   could make the BMC's own certificate such an authority, but a BMC that renews it could then no longer fence. So the
+//!   confirmed fingerprint is stored, and compared before each login that is not part of a fencing.
 
 use super::login::Login;
 use crate::setup::fence_agent::OwnDevice;
@@ -13,8 +13,10 @@ use crate::setup::options::{HostArgs, ask};
 use crate::shared::config::fence_agents;
 use crate::shared::console::{Console, confirmed};
 use belay_config::edit::Attributes;
+use belay_config::fence_call::FINGERPRINT;
 use belay_proto::text::clean;
 use belay_proto::value::bracketed;
+use belay_system::certificate::Certificate;
 use belay_system::file::Scratch;
 use belay_system::program::{Finished, Program};
 use serde_json::Value;
@@ -39,6 +41,8 @@ pub(super) struct Redfish<'a> {
     /// The public key of the certificate that the administrator has accepted. Each request has a connection of its own,
     /// and must meet the same key.
     accepted_key: Option<Scratch>,
+    /// The fingerprint of that certificate, if the authorities do not vouch for it.
+    fingerprint: Option<String>,
     /// The URI of its list of systems.
     systems: String,
 }
@@ -50,7 +54,8 @@ impl<'a> Redfish<'a> {
         if !login.address.chars().all(is_plain) {
             return Err("give only its address, and a port if that is not 443".to_owned());
         }
-        let mut service = Self { login, is_trusted: true, accepted_key: None, systems: String::new() };
+        let mut service =
+            Self { login, is_trusted: true, accepted_key: None, fingerprint: None, systems: String::new() };
         let mut answer = service.curl(ROOT, "")?;
         if answer.status.code() == Some(UNTRUSTED) {
             service.is_trusted = false;
@@ -82,8 +87,11 @@ impl<'a> Redfish<'a> {
         let verification = if self.is_trusted { "ssl_secure" } else { "ssl_insecure" };
         // Unlike ipmitool, this agent puts the address into a URL as it is.
         let address = bracketed(self.login.address);
-        Ok(Login { address: &address, ..*self.login }
-            .arguments(&[("systems_uri", Some(&uri)), (verification, Some("1"))]))
+        Ok(Login { address: &address, ..*self.login }.arguments(&[
+            ("systems_uri", Some(&uri)),
+            (verification, Some("1")),
+            (FINGERPRINT, self.fingerprint.as_deref()),
+        ]))
     }
 
     fn accept_certificate(&mut self, options: &HostArgs, console: &mut Console) -> Result<(), String> {
@@ -91,7 +99,7 @@ impl<'a> Redfish<'a> {
             return Ok(());
         }
         let (found, key) = self.certificate()?;
-        self.accepted_key = Some(key);
+        (self.accepted_key, self.fingerprint) = (Some(key), (!self.is_trusted).then(|| found.clone()));
         match &options.bmc_fingerprint {
             Some(expected) if *expected == found => Ok(()),
             Some(_) => Err(format!(
@@ -101,9 +109,7 @@ impl<'a> Redfish<'a> {
             None if options.is_attended(console) => {
                 let question = format!(
                     "The BMC speaks Redfish, but this host does not trust its certificate. Compare the SHA-256 \
-                     fingerprint with the one that the BMC shows:\n  {found}\nIf you accept it, the hosts will send the \
-                     BMC's password without checking any certificate, so that fencing still works after a renewal.\n\
-                     Accept it?"
+                     fingerprint with the one that the BMC shows:\n  {found}\nAccept it?"
                 );
                 let is_accepted = confirmed(&question, console).map_err(|failure| failure.to_string())?;
                 is_accepted.then_some(()).ok_or_else(|| "its certificate was not accepted".to_owned())
@@ -117,17 +123,10 @@ impl<'a> Redfish<'a> {
 
     /// The fingerprint of the certificate that the BMC presents, and a file with its public key.
     fn certificate(&self) -> Result<(String, Scratch), String> {
-        let openssl = |arguments: &[&str], input: String| {
-            let ended = Program::new("openssl", ANSWER_WITHIN).args(arguments).input(input).run();
-            ended.map(|ended| ended.stdout).map_err(|error| error.to_string())
-        };
-        let handshake = openssl(&["s_client", "-connect", &self.endpoint()], String::new())?;
-        let said = openssl(&["x509", "-noout", "-fingerprint", "-sha256"], handshake.clone())?;
-        let (_, fingerprint) = said.trim().split_once('=').ok_or("openssl cannot fetch its certificate")?;
-        let key = openssl(&["x509", "-noout", "-pubkey"], handshake)?;
-        let file =
-            Scratch::file_in(&std::env::temp_dir()).and_then(|file| std::fs::write(file.path(), key).map(|()| file));
-        Ok((fingerprint.to_owned(), file.map_err(|error| format!("cannot write a temporary file: {error}"))?))
+        let found = Certificate::fetch(&self.endpoint(), ANSWER_WITHIN).map_err(|error| error.to_string())?;
+        let write = |file: Scratch| std::fs::write(file.path(), &found.public_key).map(|()| file);
+        let file = Scratch::file_in(&std::env::temp_dir()).and_then(write);
+        Ok((found.fingerprint, file.map_err(|error| format!("cannot write a temporary file: {error}"))?))
     }
 
     /// The URI of the only system, or of the one that the administrator picks. There is no default, because fencing the
@@ -199,7 +198,7 @@ impl<'a> Redfish<'a> {
 pub(super) fn limits(device: &OwnDevice) -> String {
     let is_insecure = device.arguments.iter().any(|(name, _)| name == "ssl_insecure");
     let certificate = if is_insecure {
-        "will NOT verify its certificate (ssl_insecure=1)"
+        "accepts any certificate, so that fencing survives a renewal. Belay's checks compare the fingerprint first"
     } else {
         "verifies its certificate, so all hosts must trust it"
     };

@@ -1,9 +1,11 @@
 //! Asks the fence agents of a configuration for their parameters, and for the power status of hosts.
 
 use super::metadata;
+use crate::shared::paths::shipped;
 use belay_config::fence_call::{self, Power};
 use belay_config::model::{Device, FenceDevice};
 use belay_config::{Cluster, FenceAgent};
+use belay_system::certificate::Certificate;
 use belay_system::program::Program;
 use belay_system::secrets::Secrets;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +69,13 @@ impl NoStatus {
 pub(crate) fn power(device: &FenceDevice, used: &Device, host: &str, within: Duration) -> Result<Power, NoStatus> {
     let arguments = fence_call::arguments(used, device, host).map_err(|error| NoStatus::because(&error))?;
     let program = find(&device.agent).ok_or_else(|| NoStatus { said: format!("{} is not installed", device.agent) })?;
-    let program = Program::new(program, within).input(fence_call::text(&fence_call::with_action(&arguments, "status")));
+    if let Some((endpoint, fingerprint)) = fence_call::confirmed_certificate(&arguments) {
+        Certificate::confirm(&endpoint, fingerprint, within).map_err(|error| NoStatus::because(&error))?;
+    }
+    let wrapper = shipped(fence_call::IPMITOOL_WRAPPER).filter(|path| path.exists());
+    let input = fence_call::input(&device.agent, &fence_call::with_action(&arguments, "status"), wrapper.as_deref());
+    let program = Program::new(program, within).input(input.text);
+    let program = input.variable.into_iter().fold(program, |program, (name, value)| program.env(name, value));
     // Run it in the foreground, because a `passwd_script` may prompt on the terminal.
     let ended = program.in_foreground().run().map_err(|error| NoStatus::because(&error))?;
     fence_call::power(ended.status.code(), &format!("{}\n{}", ended.stdout, ended.stderr))

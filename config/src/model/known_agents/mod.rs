@@ -34,6 +34,10 @@ pub struct KnownAgent {
     pub has_status: bool,
     /// It can only press the reset button, so Belay cannot switch the host off first and on later.
     pub only_cycles: bool,
+    /// It runs `ipmitool`, with the password on the command line.
+    pub runs_ipmitool: bool,
+    /// With `verbose`, it logs the HTTP status of each answer, and no secret.
+    pub logs_http_status: bool,
     /// It listens on a port, so a host can run only one at a time.
     pub listens: bool,
     /// Seconds to add to the normal timeout, for an agent whose own default timeouts add up to more than that.
@@ -104,6 +108,8 @@ const USUAL: KnownAgent = KnownAgent {
     gone: None,
     has_status: true,
     only_cycles: false,
+    runs_ipmitool: false,
+    logs_http_status: false,
     listens: false,
     extra_seconds: 0,
     replaced_by_watchdog: false,
@@ -111,7 +117,7 @@ const USUAL: KnownAgent = KnownAgent {
 };
 const BMC: KnownAgent = KnownAgent { selects_by: Address, ..USUAL };
 /// `fence_ipmilan`, and those of its aliases that keep its default wait.
-const IPMI: KnownAgent = KnownAgent { off_status: AfterShortWait, ..BMC };
+const IPMI: KnownAgent = KnownAgent { off_status: AfterShortWait, runs_ipmitool: true, ..BMC };
 
 const USE_ACK_FENCE: &str = "an administrator confirms that a host is off with: belay ack-fence NODE";
 const USE_OWN_AGENT: &str = "it let Pacemaker fence; write the agent that talks to the device itself";
@@ -149,7 +155,7 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_ifmib", effect: CutsOff, ..USUAL },
     KnownAgent { name: "fence_ilo", ..BMC },
     KnownAgent { name: "fence_ilo2", ..BMC },
-    KnownAgent { name: "fence_ilo3", off_status: AfterLongWait, ..BMC },
+    KnownAgent { name: "fence_ilo3", off_status: AfterLongWait, ..IPMI },
     KnownAgent { name: "fence_ilo3_ssh", off_status: AfterLongWait, ..BMC },
     KnownAgent { name: "fence_ilo4", ..IPMI },
     KnownAgent { name: "fence_ilo4_ssh", off_status: AfterLongWait, ..BMC },
@@ -170,7 +176,7 @@ const AGENTS: &[KnownAgent] = &[
     KnownAgent { name: "fence_pcmk", gone: Some(USE_OWN_AGENT), ..USUAL },
     KnownAgent { name: "fence_powerman", off_status: AfterLongWait, ..USUAL },
     KnownAgent { name: "fence_rcd_serial", has_status: false, only_cycles: true, ..USUAL },
-    KnownAgent { name: "fence_redfish", ..BMC },
+    KnownAgent { name: "fence_redfish", logs_http_status: true, ..BMC },
     KnownAgent { name: "fence_rsa", ..BMC },
     KnownAgent { name: "fence_rsb", ..BMC },
     KnownAgent { name: "fence_sanbox2", effect: CutsOff, ..USUAL },

@@ -55,6 +55,8 @@ fn cells(row: &KnownAgent) -> String {
         gone,
         has_status,
         only_cycles,
+        runs_ipmitool: _,
+        logs_http_status: _,
         listens,
         extra_seconds,
         replaced_by_watchdog,

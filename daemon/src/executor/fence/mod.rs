@@ -48,6 +48,8 @@ pub struct FenceSettings {
     pub kill_grace: Duration,
     /// The search path for agents, in the form of `PATH`. The default is the daemon's own `PATH`.
     pub path: Option<OsString>,
+    /// The program that IPMI agents run in place of `ipmitool`, if it is installed.
+    pub ipmitool_wrapper: Option<std::path::PathBuf>,
     /// A tag that is put into the environment of this daemon's agents. At startup, the executor kills the processes
     /// with this tag that an earlier daemon has left behind.
     pub mark: Option<OsString>,
@@ -58,7 +60,14 @@ pub struct FenceSettings {
 
 impl Default for FenceSettings {
     fn default() -> Self {
-        Self { driver: Default::default(), kill_grace: Duration::from_secs(1), path: None, mark: None, links: None }
+        Self {
+            driver: Default::default(),
+            kill_grace: Duration::from_secs(1),
+            path: None,
+            ipmitool_wrapper: None,
+            mark: None,
+            links: None,
+        }
     }
 }
 

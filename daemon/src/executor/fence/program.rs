@@ -5,6 +5,7 @@
 
 use super::capture::Captured;
 use super::starter::Starter;
+use belay_config::fence_call::Input;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
@@ -83,13 +84,13 @@ pub(super) fn find(agent: &str, path: Option<&OsStr>) -> Result<PathBuf, Program
 pub(super) async fn run(
     starter: &Starter,
     agent: &Path,
-    input: String,
+    input: Input,
     limit: Duration,
     kill_grace: Duration,
     cancelled: &mut watch::Receiver<bool>,
 ) -> Result<(Ended, Captured), ProgramError> {
     let failed = |e: std::io::Error| ProgramError::Start(e.to_string());
-    let (mut child, mut output) = start_when_written(starter, agent).await.map_err(failed)?;
+    let (mut child, mut output) = start_when_written(starter, agent, &input).await.map_err(failed)?;
     let group = Group(child.id());
     let stdin = child.stdin.take();
     let mut captured = Captured::default();
@@ -97,7 +98,7 @@ pub(super) async fn run(
         // Write and read concurrently, because an agent may print before it reads, or exit without reading. This branch
         // never completes the select, because an agent that has closed its output may still be running.
         let feed_and_read = async {
-            tokio::join!(feed(stdin, input), read_all(&mut output, &mut captured));
+            tokio::join!(feed(stdin, input.text), read_all(&mut output, &mut captured));
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -127,18 +128,22 @@ pub(super) async fn run(
 }
 
 /// Starts the agent, and retries for a second on `ETXTBSY`, which occurs while a package upgrade is writing the file.
-async fn start_when_written(starter: &Starter, agent: &Path) -> std::io::Result<(Child, pipe::Receiver)> {
+async fn start_when_written(
+    starter: &Starter,
+    agent: &Path,
+    input: &Input,
+) -> std::io::Result<(Child, pipe::Receiver)> {
     for _ in 0..50 {
-        match start(starter, agent).await {
+        match start(starter, agent, input).await {
             Err(e) if e.kind() == std::io::ErrorKind::ExecutableFileBusy => sleep(Duration::from_millis(20)).await,
             other => return other,
         }
     }
-    start(starter, agent).await
+    start(starter, agent, input).await
 }
 
 /// Starts the agent with one pipe for standard output and standard error, which keeps their order.
-async fn start(starter: &Starter, agent: &Path) -> std::io::Result<(Child, pipe::Receiver)> {
+async fn start(starter: &Starter, agent: &Path, input: &Input) -> std::io::Result<(Child, pipe::Receiver)> {
     let (reader, writer) = std::io::pipe()?;
     #[expect(clippy::disallowed_methods, reason = "fence agents have their own rules for killing")]
     let mut command = Command::new(agent);
@@ -149,6 +154,7 @@ async fn start(starter: &Starter, agent: &Path) -> std::io::Result<(Child, pipe:
         .process_group(0)
         .kill_on_drop(true)
         .env("LC_ALL", "C")
+        .envs(input.variable.clone())
         // Only the daemon itself may send notifications to systemd.
         .env_remove("NOTIFY_SOCKET")
         .env_remove("WATCHDOG_USEC")

@@ -8,9 +8,10 @@ use super::program::{self, Ended, ProgramError};
 use super::starter::Starter;
 use crate::ring::QuorumProbe;
 use belay_config::fence_call::{self, Power};
-use belay_driver::fence::{Purpose, Run, RunEnd, Silence};
+use belay_driver::fence::{NO_ATTEMPT, Purpose, Run, RunEnd, Silence};
 use belay_proto::entry::{EntryPayload, SignOfLife};
 use belay_proto::fence_fault::DeviceFault;
+use belay_system::certificate::{Certificate, CertificateError};
 use belay_system::secrets::Secrets;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
@@ -83,6 +84,10 @@ async fn run_agent(
     if *cancelled.borrow() {
         return Ok(RunEnd::Cancelled);
     }
+    tokio::select! {
+        confirmed = confirm_certificate(run) => if let Err(failure) = confirmed { return Ok(failure) },
+        _ = cancelled.wait_for(|cancelled| *cancelled) => return Ok(RunEnd::Cancelled),
+    }
     let (victim, name) = (&run.victim_name, &run.agent);
     if let Purpose::Fence { method, device } = &run.purpose {
         tracing::info!(belay_node = %victim, attempt = run.attempt, %method, %device, agent = %name, "fencing {victim} with {name}");
@@ -96,7 +101,7 @@ async fn run_agent(
         tracing::info!(belay_node = %victim, attempt = run.attempt, %device, agent = %name, "unfencing {victim} with {name}");
     }
     let begun = Instant::now();
-    let input = fence_call::text(&run.arguments);
+    let input = fence_call::input(name, &run.arguments, settings.ipmitool_wrapper.as_deref().filter(|it| it.exists()));
     // Kill a status query quickly, because a fencing may be waiting to use the same device.
     let is_status_query = matches!(run.purpose, Purpose::Status { .. });
     let kill_grace = if is_status_query { settings.kill_grace.min(STATUS_KILL_GRACE) } else { settings.kill_grace };
@@ -124,6 +129,21 @@ async fn run_agent(
                 if matches!(ended, Ended::TimeLimit(_)) { DeviceFault::Silent } else { fence_call::fault(&output) };
             RunEnd::Failed { why: format!("{ended}{}", last_lines(&output)), fault: Some(fault) }
         }
+    })
+}
+
+/// Compares the certificate of a device before a regular check sends it the password. A fencing goes ahead with any
+/// certificate, because a renewal must not keep VMs down.
+async fn confirm_certificate(run: &Run) -> Result<(), RunEnd> {
+    let is_check = run.attempt == NO_ATTEMPT && run.purpose != Purpose::Metadata;
+    let (Some((endpoint, fingerprint)), true) = (fence_call::confirmed_certificate(&run.arguments), is_check) else {
+        return Ok(());
+    };
+    let (fingerprint, within) = (fingerprint.to_owned(), run.within);
+    let confirmed = tokio::task::spawn_blocking(move || Certificate::confirm(&endpoint, &fingerprint, within)).await;
+    confirmed.unwrap_or_else(|error| Err(CertificateError::Unavailable(error.to_string()))).map_err(|error| {
+        let fault = matches!(error, CertificateError::Unavailable(_)).then_some(DeviceFault::Silent);
+        RunEnd::Failed { why: error.to_string(), fault }
     })
 }
 

@@ -66,7 +66,7 @@ impl Programs {
 
     fn run_one(&self, path: &PathBuf, host: &FencedHost) -> Result<(), String> {
         let shown = path.display();
-        let hook = Hook::new(path, Naming::Any).under(if *path == self.nfs_expire { &OUTSIDE_SANDBOX } else { &[] });
+        let hook = Hook::new(path).under(if *path == self.nfs_expire { &OUTSIDE_SANDBOX } else { &[] });
         let addresses = host.addresses.iter().map(ToString::to_string);
         let ended =
             hook.run(self.limit, |hook| hook.arg(&host.name).args(addresses).merge_output().output_max(OUTPUT_MAX));
