@@ -11,6 +11,8 @@ pub enum DeviceFault {
     Silent,
     /// The device is unreachable or the password is wrong. The agent prints the same message for both.
     NoAccess,
+    /// The device has answered, and has rejected the user or the password.
+    Refused,
     /// Only the agent's output says more.
     Other,
 }
@@ -34,6 +36,6 @@ pub enum MethodFault {
 }
 
 crate::since! {
-    enum DeviceFault { V0_3: Silent, NoAccess, Other; }
+    enum DeviceFault { V0_3: Silent, NoAccess, Other; V0_6: Refused; }
     enum MethodFault { V0_3: Device { device, fault }, Unusable { why }; }
 }

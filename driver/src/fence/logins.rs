@@ -1,6 +1,6 @@
 //! Keeps the checks of a fence device from locking its account.
 //!
-//! BMCs lock an account after about five failed logins, and then refuse the right password too. Agents do not tell a
+//! BMCs lock an account after about five failed logins, and then refuse the right password too. Few agents tell a
 //! wrong password from other errors, so every failure but a timeout or a missing route counts as a *refusal* here.
 //!
 //! A member reports a first refusal at once. As soon as two members have reported one, the others do not log in, and only
@@ -63,7 +63,7 @@ impl Port {
 }
 
 pub(super) fn is_refusal(fault: Option<DeviceFault>) -> bool {
-    matches!(fault, Some(DeviceFault::NoAccess | DeviceFault::Other))
+    matches!(fault, Some(DeviceFault::Refused | DeviceFault::NoAccess | DeviceFault::Other))
 }
 
 /// What a member does in place of a query, or whether it makes it.

@@ -239,6 +239,10 @@ impl FenceAttempt {
     fn build_call(&self, context: &AttemptContext<'_>) -> Result<Call, DeviceError> {
         let device = self.current_device().ok_or(DeviceError::None)?;
         let fence_device = self.work.devices.get(&device.fence_device).ok_or(DeviceError::NotConfigured)?;
+        if self.work.checks.resting.contains(&fence_device.name) {
+            let why = "it has refused the login, and further tries could lock its account".to_owned();
+            return Err(DeviceError::Agent(why, DeviceFault::Refused));
+        }
         let arguments = fence_call::arguments(device, fence_device, &self.work.victim_name)?;
         let within = context.settings.time_limit + extra_timeout(device, fence_device);
         let asks_first =
@@ -368,12 +372,13 @@ impl FenceAttempt {
     }
 
     /// Decides whether the device is switched although its `status` has failed. Usually it is, because the failure may
-    /// be transient, or the agent may have no `status`. In two cases the method fails instead:
+    /// be transient, or the agent may have no `status`. In three cases the method fails instead:
     ///
     /// * The method is unverified. `off` would succeed at a wrong outlet that is off, and after it a correct outlet
     ///   could never report "on".
     /// * The query took long, as it does at a dead BMC. Agents begin `off` with the same query, so the next method
     ///   would wait for that timeout twice.
+    /// * The device has refused the login, and would count a second one against its account.
     fn status_failed(
         &mut self,
         context: &mut AttemptContext<'_>,
@@ -384,7 +389,8 @@ impl FenceAttempt {
         let checks = &self.work.checks;
         let needs_on = self.is_unverified() && !self.method.found_on && call.known().effect != FenceEffect::Condition;
         let took_long = context.now > since + SHORT_QUERY;
-        if self.only_reads() || !checks.is_test && (needs_on || took_long) {
+        let is_refused = matches!(error, DeviceError::Agent(_, DeviceFault::Refused));
+        if self.only_reads() || is_refused || !checks.is_test && (needs_on || took_long) {
             // A failure while the device may only be read must not cost it its turn to switch.
             self.round.has_skipped |= self.only_reads();
             return self.device_failed(context, error);
@@ -533,6 +539,7 @@ impl Attempt for FenceAttempt {
         }
         let only_read = self.only_reads();
         self.work.checks.still_writes = work.checks.still_writes;
+        self.work.checks.resting.clone_from(&work.checks.resting);
         if std::mem::replace(&mut self.work.checks.only_reads, work.checks.only_reads) {
             // In a two-node cluster, the grace period expires on both hosts at the same time. A head start that ran
             // during it would be used up by then, so it starts afresh.
@@ -603,6 +610,11 @@ impl Attempt for FenceAttempt {
         if self.watchdog == Watchdog::HasReset {
             let known = AttemptEnd::Known(FenceOutcome::WatchdogFired);
             return Some(if self.cancelled { AttemptEnd::Cancelled } else { known });
+        }
+        if let (RunEnd::Failed { fault: Some(DeviceFault::Refused), .. }, Some(used)) = (&how, self.current_device())
+            && !self.outdated
+        {
+            context.note_sign(self.target(), SignOfLife::LoginRefused { device: used.fence_device.clone() });
         }
         match (self.stage.take(), how) {
             (Some(Stage::ReadsMetadata(call, _)), RunEnd::Succeeded { output }) => {

@@ -35,6 +35,8 @@ pub struct FenceChecks {
     pub refused: BTreeMap<usize, String>,
     /// The refused methods whose devices may still be queried. If they report "off", that is a proof.
     pub readable: BTreeSet<usize>,
+    /// The devices that have refused the login too recently to be used. This changes during an attempt.
+    pub resting: BTreeSet<String>,
     /// The devices in `<unfence>`, which do fabric fencing. They leave the host running, so it may still respond.
     pub storage_devices: Vec<String>,
     /// The names and addresses to ping. A host without power cannot respond at any of them.
@@ -60,6 +62,7 @@ impl State {
         FenceChecks {
             is_test: in_ring && fencing.is_asked_for(id) && membership.get(id).is_some_and(|it| !it.watchdog.wanted),
             was_on: victim.was_on,
+            resting: victim.resting_devices(context.time),
             is_late_off: fencing.is_lost_to_late_off(id),
             only_reads: fencing.grace_until(context, membership, id).is_some(),
             still_writes: context.witness_objects(membership, id)
@@ -132,6 +135,11 @@ impl State {
                 && let Some(victim) = self.fencing.victims.get_mut(&node.id)
             {
                 victim.methods_survived.clear();
+                if !victim.refusals.is_empty() {
+                    // An attempt keeps the settings with which it began.
+                    victim.attempt = None;
+                    victim.forget_refusals(self.context.time);
+                }
             }
         }
     }

@@ -41,6 +41,7 @@ fn describe_device(context: &Context, node: NodeId, name: &str, fault: DeviceFau
     match fault {
         DeviceFault::Silent => format!("{subject} does not answer"),
         DeviceFault::NoAccess => format!("{subject} refuses the login, has no such plug, or cannot be reached"),
+        DeviceFault::Refused => format!("{subject} refuses the login"),
         DeviceFault::Other => format!("{subject} fails"),
     }
 }

@@ -37,6 +37,7 @@ pub mod nfs_locks;
 mod on_request;
 pub mod proof;
 pub(crate) mod protection;
+mod refusals;
 mod removal;
 mod signs;
 pub(super) mod silence;
@@ -410,7 +411,9 @@ impl Fencing {
         let (name, by) = (context.node_name(node), context.node_name(from));
         let has_output = faults.iter().any(|fault| matches!(fault, MethodFault::Device { .. }));
         let why = if has_output { faults::describe(context, node, faults) } else { reason.to_owned() };
-        let text = format!("{by} could not fence {name}, trying again in {RETRY_AFTER}: {why}");
+        let retry_at = victim.is_blocked_until(faults, context.time).unwrap_or(context.time + RETRY_AFTER);
+        let pause = retry_at.since(context.time).rounded_up();
+        let text = format!("{by} could not fence {name}, trying again in {pause}: {why}");
         let id = context.note(node_event(EventName::FencingFailed, node, text), victim.cause);
         if has_output {
             faults::note_output(context, node, reason, id);
@@ -418,7 +421,7 @@ impl Fencing {
         victim.faults = faults.to_vec();
         victim.attempt = None;
         victim.failures = victim.failures.saturating_add(1);
-        victim.not_before = context.time + RETRY_AFTER;
+        victim.not_before = retry_at;
         victim.last_failure = Some(reason.to_owned());
         victim.cause = Some(id);
     }

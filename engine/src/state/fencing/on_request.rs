@@ -195,6 +195,7 @@ impl State {
         let first_attempt = self.fencing.attempts(node).saturating_add(1);
         let victim = self.fencing.victims.entry(node).or_insert_with(|| Victim::new(now, first_attempt, event));
         (victim.not_before, victim.last_failure, victim.no_method) = (now, None, false);
+        victim.forget_refusals(now);
     }
 
     /// Applies the "off" report that was held back, now that the host has left the ring.

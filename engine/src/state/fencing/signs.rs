@@ -40,6 +40,8 @@ impl Fencing {
         let Some(victim) = self.victims.get_mut(&node).filter(|victim| attempt >= victim.first_attempt) else { return };
         let (name, by) = (context.node_name(node), context.node_name(from));
         let (happened, text) = match sign {
+            // The failure of the attempt is the event.
+            SignOfLife::LoginRefused { device } => return victim.note_refusal(device, context.time),
             SignOfLife::AfterOff => {
                 victim.answered = true;
                 (EventName::AnswersAfterOff, format!("{name} answers {by} after its fence device said that it is off"))

@@ -4,7 +4,7 @@ use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::EventId;
 use belay_proto::{Index, NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An attempt that takes longer than this is considered slow. An agent may hang even though its device has powered the
 /// host off.
@@ -55,6 +55,9 @@ pub struct Victim {
     /// The members that have gone down during their attempts to fence this host (`methods/lost_fencer.rs`).
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost_fencers: BTreeSet<NodeId>,
+    /// The devices that have refused the login, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refusals: BTreeMap<String, super::refusals::Refusals>,
 }
 
 /// One attempt to fence a host.
@@ -105,6 +108,7 @@ impl Victim {
             hand_over: None,
             was_on: false,
             lost_fencers: BTreeSet::new(),
+            refusals: BTreeMap::new(),
         }
     }
 
@@ -116,7 +120,7 @@ impl Victim {
     /// When the next decision about it is due, if that is in the future.
     pub(crate) fn wake_at(&self, now: Timestamp) -> Option<Timestamp> {
         let at = self.attempt.as_ref().map_or(self.not_before, Attempt::slow_at);
-        (!self.no_method && at > now).then_some(at)
+        (!self.no_method && at > now).then_some(at).into_iter().chain(self.rest_ends(now)).min()
     }
 }
 
@@ -165,7 +169,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on, lost_fencers; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on, lost_fencers; V0_6: refusals; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

@@ -185,7 +185,7 @@ impl Sim {
         if run.purpose != Purpose::Metadata && self.bmcs.accounts.get_mut(&run.victim).is_some_and(|it| !it.log_in(now))
         {
             self.trace.note(now, host, || format!("fails to log in to the BMC of node{}", run.victim));
-            let how = RunEnd::Failed { why: "the login has failed".to_owned(), fault: Some(DeviceFault::NoAccess) };
+            let how = RunEnd::Failed { why: "the login has failed".to_owned(), fault: Some(DeviceFault::Refused) };
             let takes = self.rng.range(300, 3000);
             return self.fence_after(host, takes, FenceExecutorEvent::Ends { run: id, how });
         }
