@@ -39,6 +39,9 @@ pub struct SavedService {
     /// The definition of a VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<DefinitionText>,
+    /// The text of its file, if the VM has one and `definition` has an edit that was made in libvirt since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<DefinitionText>,
     /// Its disks as they were last.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub disks: KnownDisks,
@@ -62,5 +65,5 @@ impl SavedService {
 }
 
 crate::since! {
-    struct SavedService { V0_3: enabled, frozen, definition, disks, choices, carried, older; }
+    struct SavedService { V0_3: enabled, frozen, definition, disks, choices, carried, older; V0_6: file; }
 }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   changed disks or disk claims, new choices of libvirt ──► report them; the cluster follows by itself
-//!   an edit of the active version, if edits are adopted ───► report it; the cluster follows by itself
+//!   an edit of the active version ─────────────────────────► report it; the cluster follows by itself
 //!   any other change by an administrator ──────────────────► report it; wait for `belay vm adopt` or `revert`
 //!   no such change, and the VM belongs on this host ───────► Define, unless libvirt has the active version
 //!   no such change, and the VM belongs on another host ────► Undefine the stale definition
@@ -23,18 +23,22 @@ mod changes;
 mod choices;
 mod comparison;
 mod disks;
+mod files;
 mod mobility;
 
+use super::Reply;
 use super::job::{WorkId, may_have_worked};
 use crate::Moment;
 use baseline::{Baseline, Candidates};
 use before_work::Hold;
 use belay_config::definition::VmDefinition;
+use belay_config::model::ServiceKind;
 use belay_engine::work::{Assigned, AssignedDefinition, Assignments};
 use belay_proto::agent::{Answer, CallKind, Fault, Objections};
 use belay_proto::disks::KnownDisks;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{DefinitionText, ServiceName, ServiceState};
+pub(super) use files::report_of_file;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,6 +52,8 @@ const PER_CHECK: usize = 16;
 pub(super) enum Next {
     Report(EntryPayload),
     Call(CallKind),
+    /// Read the file of this VM, with these settings.
+    ReadFile(ServiceName, Box<ServiceKind>),
     /// libvirt refuses to define or undefine the VM.
     Warn(ServiceName, String),
     Nothing,
@@ -79,6 +85,8 @@ pub(super) struct Definitions {
     asked: Option<ServiceName>,
     /// The report of an edit whose disks the pending call resolves.
     unchecked_edit: Option<EntryPayload>,
+    /// The report of an edit whose VM's file the pending call reads.
+    edit_after_file: Option<EntryPayload>,
     /// The work that is waiting for the comparison of its VM.
     holds: BTreeMap<ServiceName, Hold>,
     /// For each VM, the last work whose wait is over.
@@ -106,6 +114,8 @@ pub(super) struct Definitions {
     chosen_twice: BTreeSet<ServiceName>,
     /// The VMs that libvirt here may still have under their former names.
     to_rename: BTreeSet<ServiceName>,
+    /// The VMs whose running domains exit when their guests reboot, as during an installation.
+    exit_at_reboot: BTreeSet<ServiceName>,
     /// The VM at which the last sweep stopped.
     checked: Option<ServiceName>,
     check_every: Duration,
@@ -192,9 +202,12 @@ impl Definitions {
         others.flat_map(files).filter(|file| folders.contains(&folder(file))).map(str::to_owned).collect()
     }
 
-    /// Remembers the definition that a start has read from a file.
-    pub(super) fn read_from_file(&mut self, name: ServiceName, text: &str) {
+    /// Remembers the definition that a start has read from a file. Returns whether the VM starts from that text, and not
+    /// from a version of the cluster.
+    pub(super) fn read_from_file(&mut self, name: ServiceName, text: &str) -> bool {
+        let has_version = self.stored(&name).is_some_and(|stored| stored.text.is_some());
         self.files.insert(name, text.into());
+        !has_version
     }
 
     /// Notes that a start call for this domain is being sent to the agent.
@@ -205,6 +218,11 @@ impl Definitions {
         self.learned.remove(&name);
         self.forget_last_run(&name);
         self.is_overtaken |= self.asked == Some(name);
+    }
+
+    /// Whether libvirt would report a reboot of this domain's guest as a power-off.
+    pub(super) fn exits_at_reboot(&self, domain: &str) -> bool {
+        ServiceName::of_kind(&self.kind, domain).is_ok_and(|name| self.exit_at_reboot.contains(&name))
     }
 
     /// Queues a domain whose definition libvirt on this host has created or changed.
@@ -262,17 +280,22 @@ impl Definitions {
     }
 
     /// Handles the answer to the pending call. `has_job` tells whether a job works on a VM now.
-    pub(super) fn answered(&mut self, result: Result<Answer, Fault>, has_job: impl Fn(&ServiceName) -> bool) -> Next {
+    pub(super) fn answered(&mut self, reply: Reply, has_job: impl Fn(&ServiceName) -> bool) -> Next {
         let Some(name) = self.asked.take() else { return Next::Nothing };
-        let next = match self.unchecked_edit.take() {
-            Some(edit) => Next::Report(checked_edit(edit, result)),
-            None => self.take_answer(name.clone(), result, has_job(&name)),
+        let next = match (self.edit_after_file.take(), self.unchecked_edit.take()) {
+            (Some(edit), _) => self.after_file(&name, reply.definition(), edit),
+            (None, Some(edit)) => Next::Report(checked_edit(edit, reply.answer())),
+            (None, None) => self.take_answer(name.clone(), reply.answer(), has_job(&name)),
         };
-        if self.unchecked_edit.is_some() || matches!(next, Next::Report(EntryPayload::Edited { .. })) {
+        let is_edit = matches!(
+            next,
+            Next::ReadFile(..) | Next::Report(EntryPayload::Edited { .. } | EntryPayload::FileRead { .. })
+        );
+        if self.unchecked_edit.is_some() || is_edit {
             self.prolong_hold(&name);
         }
         match next {
-            Next::Call(_) => self.asked = Some(name),
+            Next::Call(_) | Next::ReadFile(..) => self.asked = Some(name),
             _ => self.note_comparison(&name, matches!(next, Next::Report(_))),
         }
         next

@@ -5,6 +5,7 @@
 //! although it was disabled.
 
 use super::State;
+use super::definitions::check_text;
 use super::journal::Cause;
 use super::services::record::ServiceRecord;
 use crate::life::{AfterStop, Phase, StartWhen};
@@ -23,6 +24,7 @@ impl State {
             enabled: self.is_meant_to_run(record),
             frozen: record.frozen,
             definition: self.definitions.text(name).cloned(),
+            file: self.definitions.file(name).cloned(),
             disks: self.definitions.disks(name),
             choices: self.definitions.get(name).map(|definition| definition.choices.clone()).unwrap_or_default(),
             carried: self.local_state.of(name),
@@ -77,7 +79,14 @@ impl State {
         if !is_whole || self.context.config().map_or(0, |config| config.version) != replaces {
             return self.answer(id, Code::Again, "another administrator has changed the cluster meanwhile: try again");
         }
-        let definitions = saved.iter().filter_map(|(vm, saved)| Some((vm.clone(), saved.definition.clone()?)));
+        let (edited, others): (Vec<_>, Vec<_>) = saved.iter().partition(|(_, saved)| saved.file.is_some());
+        let unfit = |(vm, saved): (&ServiceName, &SavedService)| {
+            check_text(vm, saved.definition.as_ref()?).err().map(|(_, reason)| format!("{vm}: {reason}"))
+        };
+        if let Some(why) = edited.into_iter().find_map(unfit) {
+            return self.answer(id, Code::Invalid, why);
+        }
+        let definitions = others.into_iter().filter_map(|(vm, saved)| Some((vm.clone(), saved.definition.clone()?)));
         if let Err(why) = self.take_config(text, &definitions.collect()) {
             return self.answer(id, Code::Invalid, why);
         }

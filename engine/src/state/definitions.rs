@@ -7,6 +7,7 @@
 
 mod disks;
 mod edits;
+mod files;
 mod losses;
 mod rename;
 mod set_aside;
@@ -78,6 +79,9 @@ pub struct Definition {
     /// administrator sets a version or the VM is started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before_edits: Option<DefinitionText>,
+    /// For an edited VM with a file, the text of that file (`definitions/files.rs`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<DefinitionText>,
 }
 
 /// What a host says about a differing definition that it reports.
@@ -133,6 +137,11 @@ impl Definitions {
         self.records.iter().filter_map(|(name, record)| Some((name.clone(), record.text.clone()?))).collect()
     }
 
+    /// Whether a text can become the next version of this VM.
+    fn check(&self, config: &Cluster, vm: &ServiceName, text: &DefinitionText) -> Result<(), (Code, String)> {
+        if self.file(vm).is_some() { check_text(vm, text) } else { check(config, vm, text) }
+    }
+
     /// Whether all versions are committed, given the commit index.
     pub(crate) fn is_committed(&self, committed: Index) -> bool {
         self.changed <= committed
@@ -143,7 +152,8 @@ impl Definitions {
     pub(super) fn drop_unused(&mut self, config: &Cluster, keeps_changes: bool) {
         for (name, record) in &mut self.records {
             let service = config.services.get(name);
-            let stays_in_file = keeps_changes && service.is_some() && record.text.is_none();
+            record.file.take_if(|_| service.is_none_or(|service| in_cluster(service).is_some()));
+            let stays_in_file = keeps_changes && service.is_some() && record.text.is_none() || record.file.is_some();
             if service.and_then(in_cluster).is_none() && !stays_in_file {
                 (record.text, record.found, record.set_aside) = (None, BTreeMap::new(), Vec::new());
                 record.before_edits = None;
@@ -161,6 +171,12 @@ impl State {
     #[must_use]
     pub fn definition(&self, name: &ServiceName) -> Option<&Definition> {
         self.definitions.records.get(name)
+    }
+
+    /// Whether a VM is running with a definition that has been replaced since its start.
+    #[must_use]
+    pub fn runs_with_older_definition(&self, name: &ServiceName) -> bool {
+        self.services.get(name).is_some_and(|record| record.started_with.is_some() && record.phase.owner().is_some())
     }
 
     /// The index of the entry that last created a version of any definition.
@@ -206,7 +222,7 @@ impl DefinitionEditor<'_> {
         let Some(config) = self.context.cluster() else {
             return self.answer(id, Code::NoService, "there are no services");
         };
-        if let Err((code, reason)) = check(config, vm, text) {
+        if let Err((code, reason)) = self.definitions.check(config, vm, text) {
             return self.answer(id, code, reason);
         }
         let record = self.definitions.records.get(vm);
@@ -399,7 +415,7 @@ pub(super) fn check(config: &Cluster, vm: &ServiceName, text: &DefinitionText) -
     check_text(vm, text)
 }
 
-fn check_text(vm: &ServiceName, text: &DefinitionText) -> Result<(), (Code, String)> {
+pub(super) fn check_text(vm: &ServiceName, text: &DefinitionText) -> Result<(), (Code, String)> {
     if text.len() > DefinitionText::MAX_BYTES {
         let reason = format!("the definition has {} bytes, and {} are allowed", text.len(), DefinitionText::MAX_BYTES);
         return Err((Code::Invalid, reason));
@@ -415,6 +431,6 @@ fn differences(own: &str, found: &str) -> String {
 
 belay_proto::since! {
     struct Definitions { FIRST: records, changed; }
-    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; V0_5: before_edits; }
+    struct Definition { FIRST: version, text, by, since, set, found; LOCAL_STATE: disks; V0_3: set_aside, choices, former_name; V0_5: before_edits; V0_6: file; }
     struct FoundDefinition { FIRST: text, differences, reverted; V0_5: missed, is_temporary; }
 }

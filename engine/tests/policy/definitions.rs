@@ -394,8 +394,12 @@ fn a_renamed_vm_stays_disabled_and_keeps_what_the_cluster_knows_of_it() {
     let choices = Choices::new([("machine pc".to_owned(), "pc-i440fx-7.2".to_owned())].into());
     cluster.apply(ONE, EntryPayload::Choices { vm: a(), choices: choices.clone() });
     cluster.apply(TWO, EntryPayload::Choices { vm: a(), choices: Choices::default() });
-    let carried =
-        Some(LocalStateItem { files: Ok("keys".to_owned().into()), storage: Some("shared".to_owned()), changed: None });
+    let carried = Some(LocalStateItem {
+        files: Ok("keys".to_owned().into()),
+        storage: Some("shared".to_owned()),
+        changed: None,
+        deleted: false,
+    });
     assert!(!told(&cluster.state, THREE).define);
     let epoch = cluster.record().epoch;
     cluster.apply(ONE, EntryPayload::Carried { vm: a(), epoch, part: Part::Tpm, carried: carried.clone() });

@@ -109,7 +109,6 @@ fn a_vm_leaves(cluster: &Cluster, fault: Uplink) -> Result<()> {
 }
 
 fn taps_are_put_back(cluster: &Cluster) -> Result<()> {
-    expect::alarms(&["definition-differs"]);
     let (host, client) = (cluster.host_of(VM)?, served(cluster)?);
     let network = "<network><name>lan</name><forward mode='bridge'/><bridge name='br0'/></network>";
     for host in cluster.lab.hosts() {

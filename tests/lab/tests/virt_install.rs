@@ -91,8 +91,7 @@ fn change_and_crash(cluster: &Cluster) -> Result<()> {
         let drive = host.must(&format!("virsh domblklist {vm} --details | awk '$2 == \"cdrom\" {{ print $3 }}'"))?;
         host.must(&format!("virsh change-media {vm} {} {SHARED}/tools.iso --insert --live --config", drive.trim()))?;
         host.must(&format!("virsh desc {vm} --config --title changed"))?;
-        comes_to_say(host, &format!("belay vm diff {vm}"), "<title>changed")?;
-        says(host, &format!("belay vm adopt {vm} --yes"), 0, &[])?;
+        comes_to_say(host, &format!("belay vm show {vm}"), "<title>changed")?;
         // libvirt 9.0 on another host would refuse either.
         let stored = host.must(&format!("belay vm show {vm}"))?;
         let selects_and_names_firmware = stored.contains("firmware='efi'") && stored.contains("<loader readonly");

@@ -15,7 +15,7 @@ use crate::shared::daemon::connect;
 use crate::shared::request::submit_expecting_success;
 use crate::shared::submit::new_id;
 use belay_config::edit::{self, Edit, Subject};
-use belay_proto::backup::{SavedCluster, SavedServices};
+use belay_proto::backup::{SavedCluster, SavedService, SavedServices};
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
 use belay_proto::{Code, DefinitionText, ServiceName};
@@ -195,14 +195,18 @@ fn adapt(
     let mut changes = edits::set(&Subject::Cluster, vec![("name".to_owned(), active.cluster.name.clone())]);
     let mut in_files = BTreeMap::new();
     for (vm, in_file) in definition_files::read(cluster) {
-        let definition = &mut saved.services.entry(vm.clone()).or_default().definition;
-        if let Ok(text) = in_file {
+        let SavedService { definition, file, .. } = saved.services.entry(vm.clone()).or_default();
+        if in_file.is_ok() && file.is_some() {
+            // The saved definition has an edit that the file lacks.
+            continue;
+        } else if let Ok(text) = in_file {
             *definition = None;
             in_files.insert(vm, text);
         } else if let (Err(why), Some(_)) = (in_file, definition) {
             console.print_plain(&format!(
                 "This host cannot use the file of {vm}, so the cluster keeps its saved definition: {why}\n"
             ))?;
+            *file = None;
             let none = ["path", "xmlfile"].map(|setting| (setting.to_owned(), String::new()));
             changes.extend(edits::set(&Subject::Vm(vm.name().to_owned()), none.into()));
         }

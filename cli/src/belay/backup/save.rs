@@ -98,6 +98,10 @@ fn collect(socket: &Path, console: &mut Console) -> Result<Content, Failure> {
     }
     let cluster = valid("cluster.conf", &saved.config)?;
     for (vm, text) in definition_files::read(&cluster) {
+        if saved.services.get(&vm).is_some_and(|vm| vm.file.is_some()) {
+            // The VM was edited in libvirt, so the cluster has its definition.
+            continue;
+        }
         if let Err(why) = &text {
             console.print_error(&plain(&format!("note: cannot save the current definition of {vm}: {why}")));
         }

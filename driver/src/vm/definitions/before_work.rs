@@ -36,8 +36,7 @@ impl Definitions {
         let Some(stored) = self.stored(vm).filter(|stored| stored.is_last_host) else { return false };
         let needs_comparison = match work.kind {
             Kind::Start | Kind::Stop => true,
-            // Only the target can tell what a migration does to a definition from a file.
-            Kind::Migrate => !stored.in_file,
+            Kind::Migrate => !stored.in_file || stored.adopts_edits,
             Kind::Probe => stored.has_rested,
             Kind::HandOver | Kind::StopStray => false,
         };

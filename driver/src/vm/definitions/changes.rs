@@ -5,6 +5,7 @@
 //! `SetAside`, and the cluster keeps a copy that can still be adopted. In case of doubt, a change is treated as lost.
 
 use super::baseline::{Baseline, with_changed_disks};
+use super::files::first_baseline;
 use super::{Definitions, is_running_here, same_apart_from_disks, same_devices_and_sizes};
 use belay_config::definition::{VmDefinition, differ_only_in_disks, replaced_image, with_cpu_of, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
@@ -41,6 +42,8 @@ pub(super) struct ChangeRecord {
     is_persistent: bool,
     /// For a definition in a file: libvirt's text before any change.
     unchanged: Option<DefinitionText>,
+    /// For such a definition: libvirt's text now, if it differs in a way that is an edit only if the file confirms that.
+    unconfirmed: Option<DefinitionText>,
     /// The running domain, if it was started from a file.
     running_from_file: Option<DefinitionText>,
 }
@@ -168,6 +171,11 @@ impl Definitions {
             return None;
         }
         let record = self.changes.get_mut(name)?;
+        if stored.file.is_some() {
+            // The cluster has stored that file as a version of its own.
+            self.baselines.extend(record.unchanged.take().map(|text| (name.clone(), first_baseline(stored, text))));
+            record.running_from_file = None;
+        }
         let started = record.running_from_file.as_ref()?;
         if let Some(unchanged) = record.unchanged.take() {
             self.baselines.insert(name.clone(), Baseline::outdated(unchanged));
@@ -184,7 +192,7 @@ impl Definitions {
         assigned: &Assigned,
         stored: &AssignedDefinition,
         domain: &DomainDefinition,
-    ) -> Option<DefinitionText> {
+    ) -> Option<Change> {
         let is_here = stored.sets_aside && stored.define && assigned.state != ServiceState::Migrating;
         let (Some(persistent), true) = (&domain.persistent, is_here) else {
             self.changes.remove(&assigned.service);
@@ -194,15 +202,23 @@ impl Definitions {
         record.running_from_file.clone_from(&domain.running);
         if record.unchanged.is_none() && stored.found.as_ref() == Some(persistent) {
             // The change was reported before the daemon restarted, so this text must not become the baseline.
-            return stored.found.clone();
+            return stored.found.clone().map(Change::undecided);
         }
-        let unchanged = record.unchanged.get_or_insert_with(|| persistent.clone());
+        // This daemon may have missed an edit, which the running domain then lacks. But so it does a live change.
+        let can_read_file = stored.file.as_ref().is_some_and(|file| file.source.is_some());
+        let is_first_look = record.unchanged.is_none() && can_read_file;
+        let lacks_edit = domain.running.as_ref().filter(|it| is_first_look && !same_devices_and_sizes(it, persistent));
+        let unchanged = record.unchanged.get_or_insert_with(|| lacks_edit.unwrap_or(persistent).clone());
         // The cluster follows the disks only while the VM runs. After `belay vm use-disk`, libvirt's are merely older.
         let known = stored.disks.as_deref().unwrap_or_default();
         let is_moved = stored.has_rested
             && known.iter().all(|disk| !disk.facts.chosen)
             && replaced_image(Some(unchanged), known, persistent).is_some();
-        let text = if !is_moved && differ_only_in_disks(unchanged, persistent) {
+        let is_certain = is_moved || !differ_only_in_disks(unchanged, persistent);
+        let is_edited = if stored.adopts_edits { unchanged != persistent } else { is_certain };
+        // libvirt changes the disks by itself too, and the cluster follows those.
+        record.unconfirmed = (lacks_edit.is_some() || !is_certain).then(|| persistent.clone());
+        let text = if !is_edited {
             let running = if is_running_here(assigned) { domain.running.as_ref() } else { None };
             with_cpu_of(unchanged, running.filter(|running| !same_apart_from_disks(unchanged, running))?).into()
         } else if let Some(running) = &domain.running {
@@ -211,7 +227,20 @@ impl Definitions {
             let last = stored.disks.as_ref().and_then(|disks| with_known_disks(persistent, disks));
             last.map_or_else(|| persistent.clone(), DefinitionText::from)
         };
-        (text.len() <= DefinitionText::MAX_BYTES).then_some(text)
+        Some(Change { is_temporary: stored.adopts_edits && !is_edited, ..Change::undecided(text) })
+    }
+
+    /// Forgets a difference that the VM's file has not confirmed to be an edit. Returns false for a certain edit.
+    pub(super) fn drop_unless_edit(&mut self, vm: &ServiceName) -> bool {
+        let Some(record) = self.changes.get_mut(vm).filter(|record| record.unconfirmed.is_some()) else { return false };
+        (record.unchanged, record.latest) = (record.unconfirmed.take(), None);
+        self.due.insert(vm.clone());
+        true
+    }
+
+    /// libvirt's text of a VM that starts from a file, before any change.
+    pub(super) fn unchanged(&self, vm: &ServiceName) -> Option<&DefinitionText> {
+        self.changes.get(vm)?.unchanged.as_ref()
     }
 }
 

@@ -18,6 +18,11 @@ impl Definitions {
         mut domain: DomainDefinition,
     ) -> Next {
         let name = &assigned.service;
+        match domain.running.as_ref().map(|running| running.contains("<on_reboot>destroy</on_reboot>")) {
+            Some(true) => drop(self.exit_at_reboot.insert(name.clone())),
+            Some(false) => drop(self.exit_at_reboot.remove(name)),
+            None => {}
+        }
         let started_with = self.started_from_file(name, stored, &domain).or_else(|| stored.started_with.clone());
         let stored = &AssignedDefinition { started_with, ..stored.clone() };
         if let Some(text) = started_before_protection(assigned, stored, &domain) {
@@ -60,13 +65,19 @@ impl Definitions {
             self.defined.remove(name);
         }
         let change = match stored.in_file {
-            true => self.changed_besides_file(assigned, stored, domain).map(Change::undecided),
+            true => self.changed_besides_file(assigned, stored, domain),
             false => self.edit(assigned, stored, domain).or_else(|| live_change(assigned, stored, domain)),
         };
         let change =
             change.filter(|it| stored.text.as_ref() != Some(&it.text) && it.text.len() <= DefinitionText::MAX_BYTES);
         if let Some(news) = self.report_of_change(assigned, stored, domain, change.as_ref()) {
-            return self.with_check_of_new_disks(stored, news);
+            let is_edit = change.is_some_and(|it| it.takes_effect || stored.in_file && !it.is_temporary);
+            return match news {
+                EntryPayload::Edited { .. } | EntryPayload::FoundDefinition { .. } if is_edit => {
+                    self.report_edit(name, stored, news)
+                }
+                _ => Next::Report(news),
+            };
         }
         // Leave an administrator's change in place until they adopt or revert it. A migration writes the definitions on
         // both of its hosts.
@@ -132,7 +143,7 @@ impl Definitions {
 
     /// Lets the agent resolve the disks of an edit first if it adds a writable one, so that the cluster can refuse one that another
     /// VM is using.
-    fn with_check_of_new_disks(&mut self, stored: &AssignedDefinition, news: EntryPayload) -> Next {
+    pub(super) fn with_check_of_new_disks(&mut self, stored: &AssignedDefinition, news: EntryPayload) -> Next {
         let (EntryPayload::Edited { vm, text, .. }, Some(own)) = (&news, &stored.text) else {
             return Next::Report(news);
         };

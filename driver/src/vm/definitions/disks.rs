@@ -52,7 +52,7 @@ impl Definitions {
 }
 
 /// Whether the definition has the disk as it is now, or lacks one that was detached.
-fn has(definition: &VmDefinition, disk: &KnownDisk) -> bool {
+pub(super) fn has(definition: &VmDefinition, disk: &KnownDisk) -> bool {
     let own = definition.disks.iter().find(|own| own.target == disk.target);
     own.map(|own| own.source.as_ref().map(ToString::to_string).unwrap_or_default()) == disk.now
 }

@@ -6,6 +6,7 @@ use belay_proto::agent::{DomainDefinition, FaultKind};
 use belay_proto::disks::KnownDisk;
 
 mod edits;
+mod files;
 
 /// libvirt on one host, and the part of the state that concerns it.
 struct Host {
@@ -58,7 +59,7 @@ impl Host {
         let assignments = Assignments { services, definitions_settled: self.settled, ..Assignments::default() };
         self.definitions.assign(Arc::new(assignments));
         self.definitions.next(|_| true)?;
-        Some(self.definitions.answered(Ok(Answer::Definition(self.libvirt.clone())), |_| false))
+        Some(self.definitions.answered(Reply::Answer(Ok(Answer::Definition(self.libvirt.clone()))), |_| false))
     }
 
     /// What the host does about its definitions until nothing is left, in words.
@@ -105,7 +106,7 @@ impl Host {
             }
         };
         self.definitions.redefined("web1");
-        self.definitions.answered(Ok(answer), |_| false)
+        self.definitions.answered(Reply::Answer(Ok(answer)), |_| false)
     }
 
     /// The cluster activates this text.
@@ -250,7 +251,7 @@ fn a_failed_look_is_repeated_with_the_next_check_and_says_nothing() {
     host.definitions.redefined("web1");
     assert!(host.definitions.next(|_| true).is_some());
     let fault = Fault { kind: FaultKind::Deadline, message: String::new() };
-    assert_eq!(host.definitions.answered(Err(fault), |_| false), Next::Nothing);
+    assert_eq!(host.definitions.answered(Reply::Answer(Err(fault)), |_| false), Next::Nothing);
     assert!(host.definitions.next(|_| true).is_none());
     host.definitions.sweep_if_due(Moment(30_000));
     assert!(host.definitions.next(|_| true).is_some());
@@ -264,7 +265,7 @@ fn a_refusal_of_libvirt_is_one_warning() {
         host.definitions.redefined("web1");
         assert!(host.definitions.next(|_| true).is_some());
         let fault = Fault { kind: FaultKind::Failed, message: "unknown machine type".into() };
-        host.definitions.answered(Err(fault), |_| false)
+        host.definitions.answered(Reply::Answer(Err(fault)), |_| false)
     };
     assert!(matches!(refuses(&mut host), Next::Warn(_, text) if text.ends_with("unknown machine type")));
     assert_eq!(refuses(&mut host), Next::Nothing);
@@ -360,7 +361,7 @@ fn a_look_that_overlaps_a_start_is_repeated() {
         host.definitions.note_start("web1", &xml(1));
         // The answer has the definition of the start, and comes before the event with the one that it has replaced.
         let late = DomainDefinition { persistent: Some(written(1)), ..DomainDefinition::default() };
-        assert_eq!(host.definitions.answered(Ok(Answer::Definition(late)), |_| false), Next::Nothing);
+        assert_eq!(host.definitions.answered(Reply::Answer(Ok(Answer::Definition(late))), |_| false), Next::Nothing);
         assert!(host.definitions.next(|_| true).is_some());
     }
 }
@@ -445,7 +446,10 @@ fn a_look_that_a_job_has_overtaken_leads_to_another_look_and_to_no_call() {
         if !has_job {
             host.definitions.note_start("web1", &xml(1));
         }
-        assert_eq!(host.definitions.answered(Ok(Answer::Definition(host.libvirt.clone())), |_| has_job), Next::Nothing);
+        assert_eq!(
+            host.definitions.answered(Reply::Answer(Ok(Answer::Definition(host.libvirt.clone()))), |_| has_job),
+            Next::Nothing
+        );
         assert_eq!(host.does(), [if define { "defines 1" } else { "undefines" }]);
     }
 }

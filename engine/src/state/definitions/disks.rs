@@ -32,6 +32,7 @@ impl DefinitionEditor<'_> {
 
     /// Restores a VM's disks and libvirt's choices for it from a backup.
     pub(in crate::state) fn restore_machine(&mut self, by: &str, vm: &ServiceName, saved: &SavedService) {
+        self.restore_file(vm, saved.definition.as_ref().and(saved.file.as_ref()));
         // Forget the identity of the storage. Restored storage has a new one, and every start would reject it as a
         // copy.
         let anywhere = |disk: &KnownDisk| KnownDisk {
@@ -146,7 +147,7 @@ pub(super) fn up_to_date(protocol: Protocol, text: &DefinitionText, disks: &Know
 }
 
 /// The disks as they are stored once the definition has been updated, with no changes left to apply.
-fn named(disks: &KnownDisks) -> KnownDisks {
+pub(super) fn named(disks: &KnownDisks) -> KnownDisks {
     let present = disks.iter().filter(|disk| disk.now.is_some());
     let named = present.map(|disk| KnownDisk { was: disk.now.clone(), element: None, format: None, ..disk.clone() });
     named.collect::<Vec<_>>().into()

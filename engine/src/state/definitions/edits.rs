@@ -1,9 +1,9 @@
-//! Lets edits in libvirt take effect, with `libvirt_edits="adopt"` (invariant L7).
+//! Lets edits in libvirt take effect (invariant L7).
 //!
 //! An edit of the persistent definition on the VM's last host becomes the next version, because that is what it means in
-//! libvirt. An edit that conflicts with something waits for an administrator, like all edits do with `ask`.
+//! libvirt. An edit that conflicts with something waits for an administrator.
 
-use super::{Definitions, check};
+use super::Definitions;
 use crate::life::Phase;
 use crate::state::State;
 use crate::state::context::Context;
@@ -13,13 +13,10 @@ use belay_proto::disk_claims::DiskClaims;
 use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName};
 
 impl Context {
-    /// What happens to edits in libvirt. `None` before protocol 14, when they always wait for an administrator.
-    pub(crate) fn libvirt_edits(&self) -> Option<LibvirtEdits> {
-        self.has(FeatureGate::EditsTakeEffect).then_some(self.cluster()?.libvirt_edits)
-    }
-
+    /// Whether edits in libvirt take effect. With an older protocol, they may all wait for an administrator.
     pub(crate) fn adopts_edits(&self) -> bool {
-        self.libvirt_edits() == Some(LibvirtEdits::Adopt)
+        self.has(FeatureGate::EditsTakeEffect)
+            && self.cluster().is_some_and(|it| it.libvirt_edits == LibvirtEdits::Adopt)
     }
 }
 
@@ -52,7 +49,7 @@ impl State {
         let is_adopted = self.context.adopts_edits()
             && !is_stale
             && self.is_last_host(from, vm)
-            && self.context.cluster().is_some_and(|config| check(config, vm, text).is_ok())
+            && self.context.cluster().is_some_and(|config| self.definitions.check(config, vm, text).is_ok())
             && former.as_ref().is_some_and(|former| uuid(former).is_none_or(|own| uuid(text) == Some(own)))
             && claims.is_none_or(|claims| self.disk_refusal(vm.name(), text, claims).is_none());
         let mut editor = self.edit_definitions();
@@ -69,7 +66,7 @@ impl State {
     /// A host reports the definition of a VM that was running before the cluster began to protect it.
     pub(in crate::state) fn apply_started_with(&mut self, from: NodeId, vm: &ServiceName, text: &DefinitionText) {
         let runs_there = self.services.get(vm).is_some_and(|record| record.phase == (Phase::Started { owner: from }));
-        if runs_there && self.context.cluster().is_some_and(|config| check(config, vm, text).is_ok()) {
+        if runs_there && self.context.cluster().is_some_and(|config| self.definitions.check(config, vm, text).is_ok()) {
             self.services.definition_changed(vm, None, Some(text.clone()), false);
             self.services.refresh_on_hosts(vm);
         }

@@ -7,7 +7,7 @@
 //! these texts as well.
 
 use super::disks::up_to_date;
-use super::{Definition, DefinitionEditor, FoundDefinition, Missed, check, check_text, differences, in_cluster};
+use super::{Definition, DefinitionEditor, FoundDefinition, Missed, check_text, differences};
 use crate::life::Phase;
 use crate::state::journal::Cause;
 use belay_config::definition::{VmDefinition, known_disks, replaced_image};
@@ -60,16 +60,14 @@ impl FoundDefinition {
 impl DefinitionEditor<'_> {
     /// Whether the definition of a VM is in a file, and hosts report its changes in libvirt.
     pub(super) fn keeps_changes_besides_file(&self, vm: &ServiceName) -> bool {
-        let service = self.context.cluster().and_then(|config| config.services.get(vm));
-        self.context.has(FeatureGate::VmsComeBackAsTheyWere)
-            && service.is_some_and(|service| service.kind.vm().is_some() && in_cluster(service).is_none())
+        self.context.has(FeatureGate::VmsComeBackAsTheyWere) && self.has_file(vm) && self.definitions.file(vm).is_none()
     }
 
     pub(super) fn can_be_found(&self, vm: &ServiceName, text: &DefinitionText) -> bool {
         if self.keeps_changes_besides_file(vm) {
             return check_text(vm, text).is_ok();
         }
-        self.context.cluster().is_some_and(|config| check(config, vm, text).is_ok())
+        self.context.cluster().is_some_and(|config| self.definitions.check(config, vm, text).is_ok())
     }
 
     /// A host reports that libvirt has lost a change: `text` if given, and otherwise the one that it reported earlier.

@@ -1,4 +1,4 @@
-//! Edits in libvirt, with `libvirt_edits="adopt"`.
+//! Edits in libvirt.
 
 use super::*;
 use belay_proto::disk_claims::{DiskClaim, DiskClaims, DomainClaims};
@@ -6,9 +6,7 @@ use belay_proto::entry::{Observation, ServiceRequest};
 
 /// `vm:a` runs on node1.
 fn adopting() -> Cluster {
-    let mut cluster = cluster().started_on(ONE);
-    let text = cluster.state.config_text().replace("config_version=\"2\"", "config_version=\"3\"");
-    cluster.apply(ONE, EntryPayload::Config { text: text.replace("<rm>", "<rm libvirt_edits=\"adopt\">") });
+    let cluster = cluster().started_on(ONE);
     assert!(told(&cluster.state, ONE).adopts_edits);
     cluster
 }
@@ -43,14 +41,6 @@ fn the_next_start_has_the_edit() {
     assert_eq!(cluster.state.definition(&a()).unwrap().by, "libvirt on node1");
     cluster.dies(ONE);
     assert_eq!(starts_with(&cluster.state, ONE), Some(xml(2)));
-}
-
-#[test]
-fn a_cluster_that_asks_names_the_setting() {
-    let mut cluster = cluster().started_on(ONE);
-    edit(&mut cluster, ONE, xml(2));
-    assert_eq!(active(&cluster), xml(1));
-    assert!(cluster.alarm_texts().concat().contains("libvirt_edits=\"adopt\""));
 }
 
 #[test]
@@ -125,4 +115,23 @@ fn a_change_of_the_running_domain_is_no_alarm_and_ends_with_it() {
         end(&mut cluster);
         assert!(!has_alarm(&cluster) && told(&cluster.state, ONE).found.is_none());
     }
+}
+
+#[test]
+fn an_edit_of_a_vm_with_a_file_lasts_until_the_file_changes_and_its_disks_last_longer() {
+    let mut cluster = Cluster::new().started_on(ONE);
+    let file_is = |cluster: &mut Cluster, text| {
+        cluster.apply(ONE, EntryPayload::FileRead { vm: a(), text });
+    };
+    assert!(told(&cluster.state, ONE).in_file);
+    file_is(&mut cluster, xml(1).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>").into());
+    edit(&mut cluster, ONE, with_disk(2));
+    assert_eq!(cluster.alarm_texts(), [""; 0]);
+    let text = cluster.state.config_text().replace("config_version=\"1\"", "config_version=\"2\"");
+    cluster.apply(ONE, EntryPayload::Config { text });
+    cluster.dies(ONE);
+    assert_eq!(starts_with(&cluster.state, ONE), Some(with_disk(2)));
+    file_is(&mut cluster, xml(3).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>").into());
+    let next = starts_with(&cluster.state, ONE).unwrap();
+    assert!(next.contains(">3<") && next.contains("'/b'"), "{}", &*next);
 }

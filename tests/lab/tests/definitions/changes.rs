@@ -6,44 +6,33 @@ use belay_lab::cluster::Cluster;
 use belay_lab::expect;
 use std::time::Instant;
 
-const SET_ASIDE: &str = "vm:web1 starts without a change";
-
 pub(super) fn survive(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "web1", 1)?);
     vm.add(first, "")?;
-    let adopt = |wanted: &str| {
-        shows(second, "belay status", SET_ASIDE)?;
-        second.must("belay vm adopt web1")?;
-        shows(second, "belay vm show web1", wanted)?;
-        lacks(second, "belay status", "belay vm adopt")
-    };
+    let stored = |wanted: &str| shows(second, "belay vm show web1", wanted);
     let attach = "virsh attach-interface web1 bridge br0 --model e1000 --live --mac 52:54:00:aa:00:0";
-    vm.boots_after("a shutdown", || {
-        first.must(&format!("{attach}1 --config && virsh setmaxmem web1 64M --config && virsh shutdown web1"))
-    })?;
-    adopt("52:54:00:aa:00:01")?;
+    first.must(&format!("{attach}1 --config && virsh setmaxmem web1 64M --config && virsh shutdown web1"))?;
+    shows(second, "clustat -s vm:web1", "disabled")?;
+    let host = vm.boots_after_command(first, "belay enable vm:web1 --to h3")?;
+    shows(host, "virsh domiflist web1", "52:54:00:aa:00:01")?;
 
-    vm.boots_after_command(
-        first,
-        "belay disable vm:web1 && virt-xml web1 --edit --disk cache=writethrough && belay enable vm:web1 --to h1",
-    )?;
+    let edit = "virt-xml web1 --edit --disk cache=writethrough";
+    vm.boots_after_command(host, &format!("belay disable vm:web1 && {edit} && belay enable vm:web1 --to h1"))?;
     shows(first, "virsh dominfo web1", "Max memory: 65536")?;
-    adopt("writethrough")?;
+    shows(first, "virsh dumpxml web1", "writethrough")?;
 
+    // Without `--config`, a device is meant to go when QEMU ends.
     first.must(&format!("{attach}2"))?;
-    shows(second, "belay status", "aa:00:02")?;
     expect::crashes(&["web1"]);
     vm.boots_after_command(first, "kill -KILL $(cat /run/libvirt/qemu/web1.pid)")?;
-    shows(second, "belay status", SET_ASIDE)?;
-    second.must("belay vm revert web1")?;
+    lacks(first, "virsh domiflist web1", "aa:00:02")?;
 
     first.must("virsh setmaxmem web1 96M --config")?;
-    shows(second, "belay status", "96 MiB")?;
+    stored("98304")?;
     let next = vm.boots_after("a power cut", || first.power_cut())?;
+    shows(next, "virsh dominfo web1", "Max memory: 98304")?;
     next.must("virsh snapshot-create-as web1 newer --disk-only --no-metadata")?;
-    shows(second, "belay vm show web1", "web1.newer")?;
-    adopt("98304")?;
-    shows(second, "belay vm show web1", "web1.newer")?;
+    stored("web1.newer")?;
     let next = vm.boots_after_command(second, "belay restart vm:web1")?;
     shows(next, "virsh dominfo web1", "Max memory: 98304")?;
     first.power_on()?;
@@ -88,7 +77,7 @@ pub(super) fn revert_and_rename(cluster: &Cluster) -> Result<()> {
     expect::boots(&["old1"]);
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "old1", 2)?);
     first.must("virsh define /srv/vm/old1.xml && virsh snapshot-create-as old1 off")?;
-    vm.add(first, "recovery=relocate guest_shutdown=stop")?;
+    vm.add(first, "recovery=relocate")?;
     first.must("virsh snapshot-create-as old1 running")?;
     for snapshot in ["running", "off --running"] {
         let start = Instant::now();

@@ -62,18 +62,14 @@ pub(super) fn moved_disk(cluster: &Cluster) -> Result<()> {
     };
     let both = ["belay vm adopt move1", "belay vm revert move1"];
     // The start is tried first on the host with the edit, and then on another one.
-    for (further, copy, decision) in [(0, "unused", both[1]), (1, "new", both[0])] {
-        let boots = cluster.lab.boots("move1")?;
+    for (further, from, to) in [(0, "qcow2", "first"), (1, "first", "new")] {
         let host = vm.serves()?;
         let target = &hosts(cluster)?[(host.number + further) % 3].name;
         host.must("belay disable vm:move1")?;
-        refused(host, &format!("{} && belay enable vm:move1 --to {target}", move_disk("qcow2", copy)), &both)?;
-        shows(second, "belay status", &format!("of disk vda by /srv/vm/move1.{copy}"))?;
-        ensure!(cluster.lab.boots("move1")? == boots, "it has booted the old image");
-        vm.boots_after_command(second, decision)?;
+        let start = format!("{} && belay enable vm:move1 --to {target}", move_disk(from, to));
+        shows(vm.boots_after_command(host, &start)?, "virsh domblklist move1", &format!("move1.{to}"))?;
     }
     let host = vm.serves()?;
-    shows(host, "virsh domblklist move1", "move1.new")?;
     lacks(second, "belay status", "belay vm adopt")?;
 
     host.must(&move_disk("new", "stale"))?;
@@ -95,23 +91,19 @@ pub(super) fn changed_bus(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::hand_written(cluster, "bus1", 21)?);
     vm.add(first, "")?;
     expect::crashes(&["bus1"]);
-    // The edit is adopted before the first snapshot, and after the second one.
-    for (name, bus, is_adopted_first) in [("hda", "ide", true), ("vda", "virtio", false)] {
+    // The first snapshot waits until the cluster has the edit, and the second one follows it at once.
+    for (name, bus, waits) in [("hda", "ide", true), ("vda", "virtio", false)] {
         let host = vm.serves()?;
         let edit = format!(r#"/<target dev=.[hv]da/{{s/dev=.*/dev="{name}" bus="{bus}"\/>/;n;d}}"#);
         // The guest never flushes, and an IDE disk has a write cache.
         let cache = r#"/<driver /s|.qcow2./>|"qcow2" cache="writethrough"/>|"#;
         host.must(&format!("virsh dumpxml bus1 --inactive | sed '{cache};{edit}' | virsh define /dev/stdin"))?;
-        shows(second, "belay status", "belay vm adopt bus1")?;
-        if is_adopted_first {
-            second.must("belay vm adopt bus1")?;
+        if waits {
+            shows(second, "belay vm show bus1", name)?;
         }
         host.must(&format!("virsh snapshot-create-as bus1 {bus} --disk-only --no-metadata"))?;
         cluster.lab.wait_for_writes("bus1", PATIENCE)?;
         shows(second, "belay events", &format!("is file /srv/vm/bus1.{bus} instead of"))?;
-        if !is_adopted_first {
-            second.must("belay vm adopt bus1")?;
-        }
         let overlay = format!("{name} /srv/vm/bus1.{bus}");
         let host = vm.boots_after_command(host, "kill -KILL $(cat /run/libvirt/qemu/bus1.pid)")?;
         cluster.check_guests()?;
@@ -124,16 +116,13 @@ pub(super) fn newer_version(cluster: &Cluster) -> Result<()> {
     let ([first, second, _], vm) = (hosts(cluster)?, Vm::new(cluster, "both1", 11)?);
     vm.add(first, "")?;
     first.must("virsh desc both1 --config --title shop")?;
-    shows(second, "belay status", "belay vm adopt both1")?;
-    second.must("EDITOR='sed -i /memory.unit/s/32768/98304/' belay vm edit both1")?;
-    refused(second, "belay vm adopt both1", &["older version", "belay vm revert both1"])?;
-    second.must("belay vm revert both1")?;
-    shows(first, "virsh dumpxml both1 --inactive", "98304")?;
-    first.must("virsh desc both1 --config --title shop")?;
-    shows(second, "belay status", "belay vm adopt both1")?;
-    second.must("belay vm adopt both1")?;
     shows(second, "belay vm show both1", "shop")?;
+    second.must("EDITOR='sed -i /memory.unit/s/32768/98304/' belay vm edit both1")?;
+    shows(first, "virsh dumpxml both1 --inactive", "98304")?;
+    first.must("virsh desc both1 --config --title store")?;
+    shows(second, "belay vm show both1", "<title>store")?;
     shows(second, "belay vm show both1", "98304")?;
+    lacks(second, "belay status", "belay vm adopt")?;
     vm.remove(second)
 }
 

@@ -47,15 +47,10 @@ pub(super) fn keep_choices(cluster: &Cluster) -> Result<()> {
     lacks(first, "belay status", "belay vm adopt")?;
 
     second.must("virsh setmaxmem open1 64M --config")?;
-    shows(first, "belay status", "its XML file lacks the change")?;
+    shows(first, "belay vm show open1", "65536")?;
     expect::crashes(&["open1"]);
-    vm.boots_after_command(second, "virsh destroy open1")?;
-    shows(first, "belay status", "vm:open1 starts without a change")?;
-    shows(first, "belay vm diff open1", "64 MiB of memory instead of 32")?;
-    first.must("belay vm adopt open1 --yes")?;
-    shows(second, "virsh dumpxml --inactive open1", "65536")?;
-    lacks(first, "belay status", "belay vm adopt")?;
-    let host = vm.boots_after_command(first, "belay restart vm:open1")?;
+    shows(vm.boots_after_command(second, "virsh destroy open1")?, "virsh dominfo open1", "Max memory: 65536")?;
+    let host = vm.boots_after_command(first, "belay relocate vm:open1 --to h3")?;
     shows(host, "virsh dominfo open1", "Max memory: 65536")?;
     ensure!(machine(host)? == before, "it was {before}, and is {}", machine(host)?);
     lacks(first, "belay status", "belay vm adopt")?;

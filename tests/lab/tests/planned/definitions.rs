@@ -29,18 +29,13 @@ pub(crate) fn add_and_change(cluster: &Cluster) -> Result<()> {
     ensure!(process(first)? == running, "the VM was started again");
 
     first.must(&format!("virsh setmaxmem {VM} 65536 --config"))?;
-    until("another size is an alarm", PATIENCE, || {
-        let status = second.must("belay status").ok()?;
-        status.contains("64 MiB of memory instead of").then_some(())
+    until("the cluster knows the new size", PATIENCE, || {
+        second.must(&format!("belay vm show {VM}")).ok()?.contains("65536").then_some(())
     })?;
-    let difference = second.run(&format!("belay vm diff {VM}"))?;
-    ensure!(difference.code == Some(1) && difference.stdout.contains("+"), "{}", difference.stdout);
-    second.must(&format!("belay vm adopt {VM}"))?;
-    until("the alarm ends", PATIENCE, || second.must("belay status").ok().filter(|text| !text.contains("64 MiB")))?;
 
     first.must("truncate --size=1M /srv/vm/more.img")?;
     let start = Instant::now();
-    first.must(&format!("virsh attach-disk {VM} /srv/vm/more.img vdb --live"))?;
+    first.must(&format!("virsh attach-disk {VM} /srv/vm/more.img vdb --live --config"))?;
     until("the cluster knows the new disk", PATIENCE, || {
         second.must(&format!("belay vm show {VM}")).ok()?.contains("/srv/vm/more.img").then_some(())
     })?;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A host that has started web1, in a cluster with `libvirt_edits="adopt"`.
+/// A host that has started web1, in a cluster that adopts edits.
 fn adopting() -> Host {
     let mut host = started(false);
     host.own().adopts_edits = true;
@@ -194,7 +194,7 @@ fn the_disks_that_an_edit_adds_are_resolved_first() {
         assert!(matches!(host.look(), Some(Next::Call(CallKind::Validate { .. }))));
         let objections =
             Objections { claims: Some(Arc::default()), conflict: conflict.clone(), ..Objections::default() };
-        let report = host.definitions.answered(Ok(Answer::Validated(objections)), |_| false);
+        let report = host.definitions.answered(Reply::Answer(Ok(Answer::Validated(objections))), |_| false);
         let is_edit = matches!(report, Next::Report(EntryPayload::Edited { claims: Some(_), .. }));
         assert_eq!(is_edit, conflict.is_none(), "{report:?}");
     }
