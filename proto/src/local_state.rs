@@ -20,6 +20,9 @@ pub struct LocalState {
     /// The VM ran last on this host. So libvirt there may know of changes that the cluster has not heard of.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ran_here: bool,
+    /// The VM has been off on purpose since it last ran, so that this start is no recovery.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_rested: bool,
     /// The guest's memory is on this host, and it has run nowhere else since, so it is resumed instead of booted.
     /// Either an abandoned migration left it paused, or an administrator saved it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -94,13 +97,17 @@ pub struct LocalStateItem {
     /// When the file of a TPM or of UEFI variables last changed, by the clock of its host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<Timestamp>,
+    /// An administrator has deleted that file while the VM was off, so that libvirt creates a new one. `files` is what it
+    /// had.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
 }
 
 impl LocalStateItem {
     /// A part with these files, on no shared storage and of no known age.
     #[must_use]
     pub fn new(files: Result<PackedFiles, String>) -> Self {
-        Self { files, storage: None, changed: None }
+        Self { files, storage: None, changed: None, deleted: false }
     }
 
     /// Whether a file on the VM's last host may replace this copy, if it last changed at that time.
@@ -109,7 +116,7 @@ impl LocalStateItem {
     /// back in time: a power cut loses unflushed writes, a restored system has old files, and a mount point can hide one.
     #[must_use]
     pub fn yields_to(&self, changed: Option<Timestamp>) -> bool {
-        self.changed.zip(changed).is_none_or(|(own, other)| own < other)
+        self.deleted || self.changed.zip(changed).is_none_or(|(own, other)| own < other)
     }
 }
 
@@ -144,5 +151,5 @@ impl Since for PackedFiles {
 
 crate::since! {
     enum Part { LOCAL_STATE: Tpm, Variables, Snapshots, Checkpoints; }
-    struct LocalStateItem { LOCAL_STATE: files, storage; V0_6: changed; }
+    struct LocalStateItem { LOCAL_STATE: files, storage; V0_6: changed, deleted; }
 }

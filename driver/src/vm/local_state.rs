@@ -155,6 +155,11 @@ fn is_authoritative(
     if part.precedes_start() {
         // A missing file must not erase the cluster's copy: libvirt may have deleted it, or not received it yet.
         let Some(carried) = carried else { return false };
+        if carried.deleted {
+            // A recovery continues with what the guest had, whatever has happened to its files.
+            let is_off_on_purpose = assigned.definition.as_ref().is_some_and(|it| it.has_rested && it.is_last_host);
+            return is_off_on_purpose && own.carried.contains_key(&part);
+        }
         // What a running guest has is its state, whatever the clocks say.
         super::definitions::is_running_here(assigned)
             || own.carried.get(&part).is_none_or(|known| known.yields_to(carried.changed))
@@ -167,7 +172,8 @@ fn is_authoritative(
 
 /// Whether the cluster's copy needs no update. A file that was only written again needs none, unless the copy has no time.
 fn is_same(known: Option<&LocalStateItem>, own: Option<&LocalStateItem>) -> bool {
-    let content = |item: &LocalStateItem| (item.files.clone(), item.storage.clone(), item.changed.is_some());
+    let content =
+        |item: &LocalStateItem| (item.files.clone(), item.storage.clone(), item.changed.is_some(), item.deleted);
     known.map(content) == own.map(content)
 }
 

@@ -40,11 +40,11 @@ use belay_proto::local_state::{LocalStateItem, Part};
 use belay_system::lock;
 use disks::SeenDisks;
 use files::pack;
-use folders::{Change, Folders, create_folder};
-use reading::{Seen, Stamp, read, read_metadata};
+use folders::{Change, Folders, create_folder, state_of_tpm};
+use reading::{Seen, Stamp, device_around, read, read_metadata};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
@@ -78,6 +78,8 @@ struct Known {
     /// The paths of the parts that libvirt reads at a start: the UEFI variables, and the TPM's directory or file.
     locations: BTreeMap<Part, PathBuf>,
     read: BTreeMap<Part, Stamp>,
+    /// The device of the directory in which each part was when it was last read.
+    devices: BTreeMap<Part, u64>,
     told: BTreeMap<Part, Option<LocalStateItem>>,
     /// It is the target of a migration in progress, so its files on this host are stale.
     is_arriving: bool,
@@ -210,6 +212,13 @@ impl LocalStateFiles {
             // Add the watch each time, because it does not survive a replacement of the file.
             self.watch(location, if *part == Part::Variables { FIRMWARE_QUIET } else { QUIET });
         }
+        // What was read at another location says nothing about a file that is missing at the new one.
+        for part in [Part::Tpm, Part::Variables] {
+            if known.locations.get(&part) != locations.get(&part) {
+                known.told.remove(&part);
+                known.read.remove(&part);
+            }
+        }
         (known.locations, known.is_arriving) = (locations, false);
         for part in known.locations.keys().copied().collect::<Vec<Part>>() {
             self.report_files(name, &mut known, part);
@@ -245,7 +254,7 @@ impl LocalStateFiles {
     }
 
     /// Reads the TPM state or the UEFI variables, and reports the packed file or the reason why it cannot be
-    /// replicated. Reports nothing if the file is unchanged or absent, during an incoming migration, or while libvirt
+    /// replicated. Reports nothing if the file is unchanged, during an incoming migration, or while libvirt
     /// is still creating the TPM.
     fn report_files(&self, name: &str, known: &mut Known, part: Part) {
         let (Some(location), mut last) = (known.locations.get(&part).cloned(), known.read.get(&part).cloned()) else {
@@ -268,14 +277,20 @@ impl LocalStateFiles {
             }
         }
         let at = location.clone();
-        let read = self.paths.with_timeout(&location, move || read(&at, last.as_ref()));
+        let read =
+            self.paths.with_timeout(&location, move || Ok::<_, Error>((read(&at, last.as_ref())?, device_around(&at))));
         let (files, changed) = match read {
-            Some(Ok(Some(Seen { stamp, changed, files }))) => {
+            Some(Ok((Some(Seen { stamp, changed, files }), device))) => {
                 known.read.insert(part, stamp);
+                known.devices.extend(device.map(|device| (part, device)));
                 (files.and_then(|files| pack(&files)), changed)
             }
-            // The file is unchanged, or libvirt has deleted it together with the domain.
-            Some(Ok(None)) => return,
+            // The file is unchanged or missing.
+            Some(Ok((None, device))) if device.is_some() && device.as_ref() == known.devices.get(&part) => {
+                return self.report_deletion(name, known, part, &location);
+            }
+            // Its storage is not mounted.
+            Some(Ok((None, _))) => return,
             failed => {
                 // Forget the stamp, so that the next attempt reads the file even if it is unchanged.
                 known.read.remove(&part);
@@ -287,7 +302,22 @@ impl LocalStateFiles {
             }
         };
         let storage = same_storage::shared_identity(&self.paths, &location);
-        self.report(name, known, part, Some(LocalStateItem { files, storage, changed }));
+        self.report(name, known, part, Some(LocalStateItem { files, storage, changed, deleted: false }));
+    }
+
+    /// Reports that a file which this agent has read is gone, if only an administrator can have deleted it.
+    ///
+    /// libvirt deletes such files together with their domain, and on any host in the case of a shared TPM.
+    fn report_deletion(&self, name: &str, known: &mut Known, part: Part, location: &Path) {
+        let Some(told) = known.told.get(&part).cloned().flatten().filter(|told| !told.deleted) else { return };
+        if !self.folders.has(name) || self.folders.runs(name) || part == Part::Tpm && told.storage.is_some() {
+            return;
+        }
+        let at = location.to_owned();
+        if self.paths.with_timeout(location, move || matches!(state_of_tpm(&at), Ok(None))) == Some(true) {
+            known.read.remove(&part);
+            self.report(name, known, part, Some(LocalStateItem { deleted: true, ..told }));
+        }
     }
 
     /// Tells the daemon the lists of snapshots and checkpoints, if they have changed.

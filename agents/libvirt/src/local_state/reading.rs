@@ -68,6 +68,12 @@ pub(super) fn read(location: &Path, last: Option<&Stamp>) -> io::Result<Option<S
     Ok(Some(Seen { stamp, changed, files: Ok(Files::from([(name, content(file)?)])) }))
 }
 
+/// The device of a TPM's directory, or else of the directory that contains this location. It changes with an unmount.
+pub(super) fn device_around(location: &Path) -> Option<u64> {
+    let folder = location.metadata().ok().filter(Metadata::is_dir).or_else(|| location.parent()?.metadata().ok());
+    folder.map(|folder| folder.dev())
+}
+
 /// Reads a file, and enforces the size limit even if the file grows meanwhile.
 pub(super) fn content(file: File) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();

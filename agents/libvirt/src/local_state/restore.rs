@@ -4,12 +4,13 @@
 //! lost the keys of its encrypted disks, so the start fails if the files cannot be restored.
 //!
 //! An existing file is kept if it is on the same shared storage as before, or if the domain last ran on this host and
-//! the file has changed since the cluster got its copy.
+//! the file has changed since the cluster got its copy. A file that an administrator has deleted while the domain was off
+//! is not restored, because that is how TPMs and variables are reset.
 
 use super::LocalStateFiles;
 use super::files::unpack;
 use super::folders::{create_folder, state_of_tpm};
-use super::links::open;
+use super::links::{open, resolve};
 use super::reading;
 use crate::log::log;
 use crate::same_storage;
@@ -28,6 +29,8 @@ use std::time::Duration;
 /// The suffix under which replaced files are kept. They can be newer than the cluster's copy, if this host failed
 /// before its last change was replicated.
 const REPLACED: &str = ".replaced";
+/// The suffix under which the content of a deleted file is kept.
+const DELETED: &str = ".deleted";
 /// By creating a file with this suffix, an administrator consents to a start from an older state.
 const USE_OLDER: &str = ".use-older";
 const CONSENT_LASTS: Duration = Duration::from_secs(3600);
@@ -59,6 +62,9 @@ impl LocalStateFiles {
             match (cluster_copy.carried.get(&part), &cluster_copy.ran_on) {
                 (Some(carried), _) if cluster_copy.ran_here && is_newer(carried) => {}
                 (Some(carried), _) if is_on_same_storage(carried) && exists() => {}
+                (Some(carried), _) if carried.deleted || self.is_deleted_here(domain, part, cluster_copy) => self
+                    .discard(domain, part, &location, carried)
+                    .map_err(|error| format!("its deleted {} cannot be set aside: {error}", part.describe()))?,
                 (Some(carried), from) => files_for(&location, carried, cluster_copy.older.get(&part))
                     .and_then(|files| self.write_part(domain, part, &location, files))
                     .map_err(|why| {
@@ -70,6 +76,34 @@ impl LocalStateFiles {
             }
         }
         Ok(())
+    }
+
+    /// Whether this host has reported a deletion that the order to start does not have yet.
+    fn is_deleted_here(&self, domain: &VmDefinition, part: Part, cluster_copy: &LocalState) -> bool {
+        let told = lock(&self.known(&domain.name)).told.get(&part).cloned().flatten();
+        cluster_copy.ran_here && cluster_copy.has_rested && told.is_some_and(|told| told.deleted)
+    }
+
+    /// Makes libvirt create a part anew. The deleted content is left beside it, in case the deletion was a mistake.
+    fn discard(&self, domain: &VmDefinition, part: Part, location: &Path, deleted: &LocalStateItem) -> io::Result<()> {
+        let known = self.known(&domain.name);
+        let mut known = lock(&known);
+        known.new_tpm |= part == Part::Tpm;
+        if let Some(file) = state_of_tpm(location)? {
+            self.set_aside(location, &file)?;
+        }
+        let files = deleted.files.as_ref().ok().and_then(|files| unpack(files).ok());
+        let Some((_, content)) = files.and_then(|files| files.into_iter().next()) else { return Ok(()) };
+        let aside = with_suffix(location, DELETED);
+        write(&aside, &content, None)?;
+        log!("note: {} gets new {}; the deleted file is kept as {}", domain.name, part.describe(), aside.display());
+        Ok(())
+    }
+
+    /// Moves the whole directory only if it is libvirt's own. One that the definition names may contain other files of the
+    /// administrator.
+    fn set_aside(&self, location: &Path, file: &Path) -> io::Result<()> {
+        set_aside(if location.parent() == Some(&self.folders.tpms) { location } else { file })
     }
 
     /// Writes the cluster's copy of the TPM state or the UEFI variables to this host. An existing file with the same
@@ -95,9 +129,7 @@ impl LocalStateFiles {
                 if open(&file).and_then(reading::content)? == content {
                     return Ok(());
                 }
-                // Move the whole directory only if it is libvirt's own. One that the definition names may contain other
-                // files of the administrator.
-                set_aside(if location.parent() == Some(&self.folders.tpms) { location } else { &file })?;
+                self.set_aside(location, &file)?;
             }
             match &domain.tpm {
                 Some(tpm) if part == Part::Tpm && !tpm.in_file => {
@@ -139,6 +171,7 @@ fn is_older_accepted(location: &Path) -> bool {
 
 /// Renames a file or directory to `.replaced`, overwriting an earlier one of that name.
 fn set_aside(location: &Path) -> io::Result<()> {
+    refuse_foreign_links(location)?;
     let aside = with_suffix(location, REPLACED);
     remove(&aside)?;
     file::rename(location, &aside)?;
@@ -150,6 +183,12 @@ fn set_aside(location: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// QEMU's user owns some of these directories, and must not make root write elsewhere by replacing one with a link.
+fn refuse_foreign_links(path: &Path) -> io::Result<()> {
+    let existing = path.ancestors().skip(1).find(|folder| folder.symlink_metadata().is_ok());
+    existing.map_or(Ok(()), |folder| resolve(folder).map(drop))
+}
+
 fn remove(path: &Path) -> io::Result<()> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
@@ -159,6 +198,7 @@ fn remove(path: &Path) -> io::Result<()> {
 
 /// Atomically writes a file that only its owner can read. Without a `user`, it gets the owner of its directory.
 fn write(path: &Path, content: &[u8], user: Option<u32>) -> io::Result<()> {
+    refuse_foreign_links(path)?;
     let folder = path.parent().unwrap_or(path);
     create_folder(folder, 0o711)?;
     // libvirt normally hands the file to QEMU's user at the start, but not with `dynamic_ownership = 0`. So inherit the
@@ -282,6 +322,19 @@ mod tests {
             had.carried.values_mut().for_each(|carried| carried.changed = Some(changed));
             assert_eq!((host.restore(&had), host.read(&tpm()).as_deref()), (Ok(()), Some(wanted)), "{own}");
         }
+    }
+
+    #[test]
+    fn what_was_deleted_on_the_last_host_is_not_restored_on_another_one() {
+        let (host, mut had) = (Host::new(), from_node1());
+        host.write(&tpm(), "older keys");
+        had.carried.values_mut().for_each(|carried| carried.deleted = true);
+        assert_eq!(host.restore(&had), Ok(()));
+        assert_eq!((host.read(&tpm()), host.read("qemu/nvram/web1_VARS.fd")), (None, None));
+        assert_eq!(host.read(&format!("swtpm/{UUID}.deleted")).as_deref(), Some("keys"));
+        host.write(&tpm(), "put back by hand");
+        assert_eq!(host.restore(&LocalState { ran_here: true, ran_on: None, ..had }), Ok(()));
+        assert_eq!(host.read(&tpm()).as_deref(), Some("put back by hand"));
     }
 
     #[test]

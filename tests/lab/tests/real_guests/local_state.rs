@@ -55,6 +55,19 @@ pub(crate) fn follow(cluster: &Cluster) -> Result<()> {
     let boot = *cluster.lab.history(VM)?.last().context("it has not booted")?;
     ensure!(boot.tpm.is_some_and(|key| key != 0), "it has no key in its TPM: {boot:?}");
     ensure!(boot.uefi.is_some_and(|variable| variable != 0), "it has no UEFI variable: {boot:?}");
+
+    eprintln!("   it is disabled, its TPM and variables are deleted, and it starts on a host with old copies");
+    let disabled = second.run_within(&format!("belay disable vm:{VM}"), PATIENCE)?;
+    ensure!(disabled.ok(), "{disabled:?}");
+    cluster.check_guests()?;
+    cluster.lab.forget_writes(VM)?;
+    second.must(&format!(
+        "rm -r /var/lib/libvirt/qemu/nvram/{VM}_VARS.fd /var/lib/libvirt/swtpm/$(virsh domuuid {VM})"
+    ))?;
+    let enable = || second.run_within(&format!("belay enable vm:{VM} --to {}", third.name), PATIENCE);
+    cluster.lab.boot_after(&[VM], PATIENCE, enable)?;
+    let reset = *cluster.lab.history(VM)?.last().context("it has not booted")?;
+    ensure!(reset.tpm != boot.tpm && reset.uefi != boot.uefi, "they were restored: {reset:?}");
     remove(cluster, VM)
 }
 
