@@ -61,6 +61,9 @@ pub enum CallKind {
         name: String,
         /// The guest's time to shut down, in milliseconds.
         grace_ms: u64,
+        /// How much longer it gets while it keeps writing to its disks.
+        #[serde(default)]
+        extra_ms: u64,
         /// Whether to destroy the guest after that time (`no_kill` unset). Otherwise the call fails, or, with a grace
         /// of 0, the agent kills the process without libvirt and lets it write nothing more.
         destroy: bool,

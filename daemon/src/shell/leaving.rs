@@ -9,8 +9,8 @@
 //!   SIGTERM ──► is the host shutting down? ──no──► the VMs stay, or leave as --on-stop says ──► exit
 //!                        │yes
 //!                        ▼
-//!   logind announces ─► the VMs leave ──► leave the ring, release the inhibitor ──► SIGTERM ──► exit
-//!     a shutdown
+//!   logind announces ─► the VMs leave ──► all other guests ──► leave the ring, ──► SIGTERM ──► exit
+//!     a shutdown                          are shut down        release the inhibitor
 //! ```
 //!
 //! After a shutdown that logind announced, the daemon waits for systemd's SIGTERM. If it exited earlier, systemd would
@@ -19,11 +19,13 @@
 use super::logind::Announcement;
 use super::{Shell, systemd, terminals};
 use crate::settings::OnStop;
+use belay_config::model::Policy;
 use belay_engine::node::Event;
 use belay_proto::control::Status;
 use belay_proto::entry::Departure;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// How much longer than `shutdown_timeout` the daemon waits, because the remaining VMs are only told to stop when that
@@ -54,6 +56,8 @@ pub(super) struct Leaving {
     /// The daemon has received a termination signal, so systemd is waiting for it to exit.
     was_signalled: bool,
     next_report: (Instant, Duration),
+    /// Becomes true once the guests that stay on a host that shuts down have ended.
+    last_guests: Option<watch::Receiver<bool>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +159,7 @@ impl Shell {
             inhibitor: None,
             was_signalled: false,
             next_report: (now, REPORT_AFTER),
+            last_guests: None,
         })
     }
 
@@ -204,6 +209,14 @@ impl Shell {
         if self.has_missed_shutdown && self.leaving.is_none() && self.node.summary().quorate {
             self.leave("this host is already shutting down", Departure::ShutDown);
         }
+        // Without quorum, the others may not know that this host is leaving, and could give it VMs while it waits.
+        let has_just_left = |leaving: &Leaving| leaving.stage == Stage::Ready && leaving.last_guests.is_none();
+        if self.leaving.as_ref().is_some_and(has_just_left) && !self.node.summary().quorate {
+            self.leave_ring().await;
+        }
+        if self.waits_for_last_guests() {
+            return;
+        }
         let Some(leaving) = &mut self.leaving else { return };
         match leaving.stage {
             Stage::Waits => return,
@@ -226,6 +239,28 @@ impl Shell {
         if let Some(leaving) = &mut self.leaving {
             leaving.inhibitor = None;
         }
+    }
+
+    /// Shuts down the guests that are left once the cluster is done with this host, and returns whether that is still going
+    /// on. They go last, because a protected VM may need them until it has left.
+    fn waits_for_last_guests(&mut self) -> bool {
+        let is_due = |leaving: &&mut Leaving| leaving.how == Departure::ShutDown && leaving.stage != Stage::Waits;
+        let Some(leaving) = self.leaving.as_mut().filter(is_due) else { return false };
+        let have_ended = leaving.last_guests.get_or_insert_with(|| {
+            leaving.deadline = Instant::now() + SIGTERM_WITHIN;
+            let vms = self.node.state().config().into_iter().flat_map(|config| &config.services);
+            let spared = vms.filter(|(_, vm)| vm.policy.no_kill).map(|(name, _)| name.name().to_owned());
+            let stopping = self.vms.shut_down_guests(Policy::default().stop_timeout, spared.collect());
+            let (main_loop, (end, have_ended)) = (self.node_events.clone(), watch::channel(false));
+            tokio::spawn(async move {
+                stopping.await;
+                end.send_replace(true);
+                // This fails only if the main loop has exited.
+                let _ = main_loop.send(Event::Timer);
+            });
+            have_ended
+        });
+        !*have_ended.borrow()
     }
 
     /// Tells the log and all terminals what is delaying the shutdown, first right away and then at doubling intervals.

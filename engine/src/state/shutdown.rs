@@ -135,7 +135,8 @@ impl State {
     }
 
     /// When the shutdown of the cluster ends even if its hosts are still running.
-    pub(crate) fn shutdown_expires(&self) -> Option<Timestamp> {
+    #[must_use]
+    pub fn shutdown_expires(&self) -> Option<Timestamp> {
         Some(self.context.shutdown.as_ref()?.since + self.context.shutdown_timeout() + EXPIRES_AFTER)
     }
 

@@ -30,6 +30,7 @@ pub(crate) use context::Context;
 use crate::dispatcher::OpenCall;
 use belay_proto::agent::{Answer, CallKind, Fault};
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<OpenCall>) -> Result<Answer, Fault> {
     match what {
@@ -37,10 +38,12 @@ pub(crate) fn carry_out(context: &Context, what: &CallKind, open_call: &Arc<Open
         CallKind::Start { name, xml, local_state } => {
             start::start(context, open_call, &start::Vm { name, xml, local_state })
         }
-        CallKind::Stop { name, grace_ms: 0, destroy: false } if context.domains.sees_processes() => {
+        CallKind::Stop { name, grace_ms: 0, destroy: false, .. } if context.domains.sees_processes() => {
             kill::kill(context, open_call, name)
         }
-        CallKind::Stop { name, grace_ms, destroy } => stop::stop(context, open_call, name, *grace_ms, *destroy),
+        CallKind::Stop { name, grace_ms, extra_ms, destroy } => {
+            stop::stop(context, open_call, name, [*grace_ms, *extra_ms].map(Duration::from_millis), *destroy)
+        }
         CallKind::Resume { name } => guest_pause::resume(context, open_call, name),
         CallKind::Vitals { guests } => Ok(vitals::read(context, open_call, guests)),
         CallKind::AskGuestAgent { name } => guest::ask_agent(context, open_call, name),

@@ -30,6 +30,10 @@ use std::time::{Duration, Instant};
 
 /// How often to repeat the shutdown request, because a guest ignores it while it boots.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
+/// A guest that writes this much between two requests is at work, for example on its updates. An idle one writes less.
+const BUSY_BYTES: u64 = 1 << 20;
+/// How long such a guest is waited for after those writes.
+const BUSY_FOR: Duration = Duration::from_secs(30);
 /// How often to recheck a guest that was paused or suspended.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// How long the process may take to exit after it has been killed.
@@ -38,13 +42,14 @@ pub(super) const EXIT_WITHIN: Duration = Duration::from_secs(5);
 const CLEAN_UP_WITHIN: Duration = Duration::from_secs(30);
 const CLEAN_UP_POLL: Duration = Duration::from_millis(20);
 
-/// Asks the guest to shut down, and waits up to `grace_ms`. If it is still running then, or is unable to shut down, the
-/// domain is forced off if `destroy` is set, and the call fails otherwise. A `grace_ms` of 0 forces it off at once.
+/// Asks the guest to shut down, and waits for `grace`, and for up to `extra` more while it keeps writing. If it is still
+/// running then, or is unable to shut down, the domain is forced off if `destroy` is set, and the call fails otherwise. A
+/// `grace` of 0 forces it off at once.
 pub(super) fn stop(
     context: &Context,
     open_call: &Arc<OpenCall>,
     name: &str,
-    grace_ms: u64,
+    [grace, extra]: [Duration; 2],
     destroy: bool,
 ) -> Result<Answer, Fault> {
     // Until the domain has been looked up, nothing has been done. Tell the daemon so, instead of reporting an unknown
@@ -71,11 +76,10 @@ pub(super) fn stop(
     context.domains.note_started(name, &active.uuid, active.state);
     let began = Instant::now();
     let stop = Stop { session: &session, active: Arc::new(active), name, process, began };
-    let grace = Duration::from_millis(grace_ms);
     if grace.is_zero() {
         return stop.destroy();
     }
-    match (stop.ask_and_wait(grace)?, destroy) {
+    match (stop.ask_and_wait(grace, extra)?, destroy) {
         (End::Gone, _) => {
             wait_for_clean_up(open_call, Arc::clone(&stop.active), name);
             Ok(stop.answer_after_exit(false))
@@ -129,8 +133,10 @@ enum End {
 }
 
 impl Stop<'_> {
-    fn ask_and_wait(&self, grace: Duration) -> Result<End, Fault> {
-        let until = Instant::now() + grace;
+    fn ask_and_wait(&self, grace: Duration, extra: Duration) -> Result<End, Fault> {
+        let mut until = Instant::now() + grace;
+        let latest = until + extra;
+        let mut written = self.bytes_written();
         loop {
             let need = self.session.open_call.in_libvirt("looking at the guest", || Need::of(&self.active.domain))?;
             // An error means that the domain has stopped or that libvirt is failing. Continue as for a running guest.
@@ -145,10 +151,22 @@ impl Stop<'_> {
                 return Ok(End::Gone);
             }
             self.session.open_call.ensure_may_continue()?;
+            if self.bytes_written() >= written.saturating_add(BUSY_BYTES) {
+                until = until.max(latest.min(Instant::now() + BUSY_FOR));
+            }
+            written = self.bytes_written();
             if Instant::now() >= until {
                 return Ok(End::Late);
             }
         }
+    }
+
+    /// What QEMU has written to files and block devices so far, or 0 if that is not known.
+    fn bytes_written(&self) -> u64 {
+        let counters =
+            self.process.as_ref().and_then(|it| std::fs::read_to_string(format!("/proc/{}/io", it.pid())).ok());
+        let count = |text: String| text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+        counters.and_then(count).unwrap_or(0)
     }
 
     /// Sends the shutdown request in the background, or first gets the guest into a state in which it can react.

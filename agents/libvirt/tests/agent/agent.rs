@@ -221,7 +221,7 @@ pub(crate) fn is_death(why: GoneReason) -> bool {
 }
 
 pub(crate) fn stop(name: &str, grace_ms: u64, destroy: bool) -> CallKind {
-    CallKind::Stop { name: name.into(), grace_ms, destroy }
+    CallKind::Stop { name: name.into(), grace_ms, extra_ms: 0, destroy }
 }
 
 pub(crate) fn gone(event: &AgentEvent) -> Option<AgentEvent> {

@@ -29,8 +29,6 @@ use tokio::time::{Instant, sleep_until};
 const SYSTEM: &str = "qemu:///system";
 /// How many notices may wait.
 const NOTICES: usize = 1024;
-/// The timeout of a client's call about a domain.
-const CLIENT_CALL_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) struct Actor {
     clock: Clock,
@@ -110,9 +108,8 @@ impl Actor {
                     VmEvent::Assigned(assignments)
                 }
                 Some(Notice { uri, what }) = self.notices.recv() => VmEvent::Notice { uri: uri.to_string(), what },
-                Some((what, reply)) = self.client_calls.recv() => {
-                    let agent = self.agents.get(&self.hypervisor);
-                    self.client_tasks.spawn(async move { reply(agent.call(what, CLIENT_CALL_WITHIN).await) });
+                Some(call) = self.client_calls.recv() => {
+                    self.client_tasks.spawn(call(self.agents.get(&self.hypervisor)));
                     continue;
                 }
                 Some(_) = self.client_tasks.join_next() => continue,

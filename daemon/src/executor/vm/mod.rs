@@ -16,24 +16,31 @@
 
 mod actor;
 mod definition;
+mod last_guests;
 
-use super::agent::AgentSettings;
+use super::agent::{Agent, AgentSettings};
 use crate::hook::HookFiles;
 use belay_driver::vm::Settings;
 use belay_engine::work::Assignments;
+use belay_proto::Span;
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;
 use belay_proto::entry::EntryPayload;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// A call to the default hypervisor on behalf of a client, and the callback for its result.
-type ClientCall = (CallKind, Box<dyn FnOnce(Result<Answer, Fault>) + Send>);
+/// Work with the agent of the default hypervisor in which the driver has no part.
+type ClientCall = Box<dyn FnOnce(Agent) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
 
 /// How many such calls may be queued.
 const CLIENT_CALL_QUEUE: usize = 16;
+/// The timeout of a client's call about a domain.
+const CLIENT_CALL_WITHIN: Duration = Duration::from_secs(5);
 
 /// The executor's settings.
 #[derive(Clone, Debug)]
@@ -109,10 +116,30 @@ impl VmExecutor {
         read: fn(Answer) -> Option<T>,
     ) {
         let other = || Fault { kind: FaultKind::Unreachable, message: "the agent gave another answer".to_owned() };
-        // The client may have disconnected.
-        let reply =
-            move |result: Result<Answer, Fault>| drop(to.send(result.and_then(|it| read(it).ok_or_else(other))));
-        let _ = self.domains.try_send((what, Box::new(reply)));
+        let _ = self.domains.try_send(Box::new(move |agent| {
+            Box::pin(async move {
+                let result = agent.call(what, CLIENT_CALL_WITHIN).await;
+                // The client may have disconnected.
+                drop(to.send(result.and_then(|it| read(it).ok_or_else(other))));
+            })
+        }));
+    }
+
+    /// Shuts down all guests that are still running, and forces off those that need longer than `grace`, unless they are
+    /// `spared`.
+    pub fn shut_down_guests(&self, grace: Span, spared: BTreeSet<String>) -> impl Future<Output = ()> + use<> {
+        let (calls, (done, is_done)) = (self.domains.clone(), oneshot::channel());
+        let call: ClientCall = Box::new(move |agent| {
+            Box::pin(async move {
+                last_guests::shut_down(agent, grace, spared).await;
+                let _ = done.send(());
+            })
+        });
+        async move {
+            // Both fail only if the executor has exited.
+            let _ = calls.send(call).await;
+            let _ = is_done.await;
+        }
     }
 
     /// Stops the executor, and waits a few seconds for its agents to exit. The VMs keep running.

@@ -10,6 +10,7 @@ use super::start::{failed, started};
 use super::{Backoff, DROPPED, Input, JobEnd, Kind, Presence};
 use crate::Moment;
 use crate::vm::{Reply, unexpected_answer};
+use belay_config::model::Policy;
 use belay_engine::mutant::{self, Mutant};
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::entry::WorkOutcome;
@@ -20,6 +21,9 @@ use std::time::Duration;
 const TOTAL_LIMIT_FACTOR: u32 = 3;
 /// The lower bound of that timeout. A restarting agent needs a few seconds, even if `stop_timeout` is short.
 const TOTAL_LIMIT_MIN: Duration = Duration::from_secs(15);
+
+/// How much longer than the default `stop_timeout` a guest gets while it keeps writing. It ends within the total timeout.
+const WHILE_WRITING: Span = Span::seconds(180);
 
 /// Why the domain is being stopped. This decides when the job stops retrying, and what it reports.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,8 +136,13 @@ impl Stop {
         // Without a grace period and without `destroy`, the agent kills the process itself.
         let destroy = destroy && !(grace_left.is_zero() && self.bypasses_libvirt(state, context));
         self.stage = Stage::CallsStop;
-        let what = CallKind::Stop { name: state.domain(), grace_ms: Span::from(grace_left).0, destroy };
-        state.call_agent(context, what, grace_left + context.settings.slack);
+        // A timeout that the administrator has set is exact, and a host that shuts down has its own deadline.
+        let is_default = state.task.service.policy.stop_timeout == Policy::default().stop_timeout;
+        let may_extend = is_default && destroy && !grace_left.is_zero() && context.shuts_down_since.is_none();
+        let extra = if may_extend { WHILE_WRITING } else { Span::ZERO };
+        let what =
+            CallKind::Stop { name: state.domain(), grace_ms: Span::from(grace_left).0, extra_ms: extra.0, destroy };
+        state.call_agent(context, what, grace_left + Duration::from(extra) + context.settings.slack);
         WAITING
     }
 
