@@ -11,7 +11,8 @@
 //!
 //! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1), its
 //! boot (8) and its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the
-//! term (8), the index (8) and the hash of the services (8).
+//! term (8), the index (8) and the hash of the services (8). If there is room, it ends with the term of the last request of
+//! an administrator (8), or 0.
 //!
 //! A ballot has its kind, 2 (4 bytes), the node id (4) and the term (8). A claim has the kind 3, and continues with the
 //! term (8) and the index (8) of its base, the number of its voters (4), and their node ids (4 each). Until it is first
@@ -160,6 +161,7 @@ pub(crate) fn heartbeat(key: &Key, id: WitnessId, slot: u16, node: NodeId, beat:
         record.extend(host.0.to_le_bytes());
         record.extend([it.boot, it.term.0, it.index.0, it.services].map(u64::to_le_bytes).concat());
     }
+    record.extend(message.last_request.unwrap_or_default().0.to_le_bytes());
     sign(key, id, slot, record)
 }
 
@@ -186,6 +188,7 @@ fn parse_heartbeat(mut fields: Fields<'_>) -> Option<Slot> {
         let (host, boot, term) = (NodeId(fields.u32()?), fields.u64()?, Term(fields.u64()?));
         message.requests.insert(host, Request { boot, term, index: Index(fields.u64()?), services: fields.u64()? });
     }
+    message.last_request = fields.u64().map(Term).filter(|term| (Term(1)..=TERM_MAX).contains(term));
     Some(Slot::Beat(node, beat, message))
 }
 
@@ -285,7 +288,7 @@ mod tests {
     fn the_message_of_format_1_stays_as_it_is() {
         let request = Request { boot: 5, term: Term(6), index: Index(7), services: 8 };
         let answer = Some(Answer { boot: 10, index: Index(9), progress: Progress::Released });
-        let mut message = Message { requests: [(NodeId(4), request)].into(), answer };
+        let mut message = Message { requests: [(NodeId(4), request)].into(), answer, last_request: None };
         let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message);
         let expected = "05000000 0a00000000000000 0900000000000000 01000000 \
                         04000000 0500000000000000 0600000000000000 0700000000000000 0800000000000000";

@@ -1,20 +1,21 @@
 //! `belay start-alone`: lets one host of a two-node cluster gain quorum after it has booted without the other one.
 //!
-//! The command only cancels corosync's `wait_for_all`. It does not tell the cluster that the other host is down. With
+//! The command cancels corosync's `wait_for_all`, and asks for the fencing if the witness holds this host back. It does not
+//! tell the cluster that the other host is down. With
 //! `two_node` the engine distrusts all fencing proofs from before the boot, fences the absent host, and starts nothing
 //! until that has succeeded. So it is safe to interrupt the command at any point.
 
 use crate::shared::config::fence_agents;
 use crate::shared::console::{Console, Failure, declines};
-use crate::shared::daemon::connect_and_warn;
-use crate::shared::request::wait_until;
+use crate::shared::daemon::{connect, connect_and_warn};
+use crate::shared::request::{submit_expecting_success, wait_until};
 use crate::shared::{signs_of_life, simulation};
 use belay_config::Cluster;
 use belay_config::model::Node;
 use belay_engine::state::membership::record::NodeState;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::control::{MemberState, MemberStatus, Status};
-use belay_proto::{Code, Span};
+use belay_proto::{ClusterRequest, Code, Span};
 use belay_system::program::Program;
 use clap::Args;
 use std::path::Path;
@@ -27,9 +28,10 @@ const COROSYNC_ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 #[command(after_help = "\
 After a boot, a host of a two-node cluster has no quorum until it has seen the
-other host. Use this command if the other host is off and will stay off. It
-gives this host quorum, but refuses if the other host answers ping. No VM starts
-until the other host has been fenced, or its fence device reports it as off.
+other host. Neither has one that has missed changes, if a witness shows that.
+Use this command if the other host is off and will stay off. It gives this host
+quorum, but refuses if the other host answers ping. No VM starts until the other
+host has been fenced, or its fence device reports it as off.
 
 If the other host is only cut off from the network, it may be running all the
 VMs, and fencing it kills them. Changes that it accepted while this host was
@@ -78,9 +80,23 @@ pub(super) fn run(socket: &Path, options: &StartAlone, console: &mut Console) ->
         if declines(options.yes, &question, console)? {
             return Ok(1);
         }
-        cancel_wait_for_all()?;
+        if has_alarm(&status, AlarmKind::SecondHostAwaited) {
+            cancel_wait_for_all()?;
+        }
+        if has_alarm(&status, AlarmKind::StateIsOutdated) {
+            // Only this request lets the daemon go on. A failed fencing is retried, so `wait_for_proof` reports the result.
+            let (request, what) = (ClusterRequest::Fence { node: other.id }.into(), format!("fence {name}"));
+            match submit_expecting_success(socket, request, &what, None, console) {
+                Err(failure) if !connect(socket)?.1.quorate => return Err(failure),
+                _ => {}
+            }
+        }
     }
     wait_for_proof(socket, other, options.wait, console)
+}
+
+fn has_alarm(status: &Status, kind: AlarmKind) -> bool {
+    status.alarm_details.iter().any(|alarm| alarm.is(kind))
 }
 
 fn member<'a>(status: &'a Status, host: &Node) -> Option<&'a MemberStatus> {
@@ -95,7 +111,7 @@ fn ensure_may_start_alone(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let name = &other.name;
-    if !status.alarm_details.iter().any(|alarm| alarm.is(AlarmKind::SecondHostAwaited)) {
+    if !has_alarm(status, AlarmKind::SecondHostAwaited) && !has_alarm(status, AlarmKind::StateIsOutdated) {
         return Err(Failure::of(format!(
             "this host has no quorum, but not because corosync is waiting for {name}; find the cause with: belay doctor"
         )));

@@ -25,7 +25,7 @@ use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::witness::service::News;
 use belay_proto::{Index, Span, Term};
 pub use limits::too_large;
-use replica::Replica;
+use replica::{Missed, Replica};
 pub use status::Summary;
 use step::Step;
 pub use step::{Action, Event, HistoryGeneration, Identity, Now, PersistRecord};
@@ -174,6 +174,13 @@ impl Node {
         if tasks.request_needs_claim(replica, now) {
             replica.ask_for_claim(step);
         }
+        let missed = tasks.witness.missed(replica, now);
+        if let Missed::Request(host, term) = missed
+            && tasks.requests.awaits_fencing_of(host)
+        {
+            replica.go_on_without(step, host, term);
+        }
+        replica.note_missed(step, missed);
         tasks.preference.observe(replica, tasks.health.carrier, now);
         replica.contest(step, |replica, half| tasks.claim_delay_ms(replica, half, now));
 

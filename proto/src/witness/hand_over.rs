@@ -63,6 +63,9 @@ pub struct Message {
     pub requests: BTreeMap<NodeId, Request>,
     /// An absent host's answer.
     pub answer: Option<Answer>,
+    /// The service takes this from [`Setup::last_request`](super::service::Setup::last_request).
+    #[serde(default)]
+    pub last_request: Option<Term>,
 }
 
 crate::since! {

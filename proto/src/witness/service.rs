@@ -6,7 +6,7 @@
 use super::hand_over::Message;
 use super::vote::{Call, Place, Records};
 use super::{Fault, Key, Slots, Witness, WitnessId};
-use crate::{NodeId, Span};
+use crate::{NodeId, Span, Term};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -38,6 +38,9 @@ pub struct Setup {
     /// Where this host claims the witness's vote. The service only saves this, for `belay witness take-over`.
     #[serde(default)]
     pub vote: Option<Place>,
+    /// With `two_node`, the last term in which an administrator has changed something. Each heartbeat has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_request: Option<Term>,
 }
 
 /// How often the service reads.

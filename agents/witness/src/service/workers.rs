@@ -123,7 +123,7 @@ impl Worker {
         let slot = *slot.ok_or_else(|| io::Error::other("the witness has no slot for this host"))?;
         // The time since the boot keeps growing when this service is restarted.
         let beat = Beat { boot: belay_proto::hash::of(service.boot.as_bytes()), counter: boot_time_ms() };
-        let message = lock(&service.wanted).message.clone();
+        let message = Message { last_request: setup.last_request, ..lock(&service.wanted).message.clone() };
         file.write(slot, &layout::heartbeat(&setup.key, self.witness.id, slot, setup.me, beat, &message))
     }
 

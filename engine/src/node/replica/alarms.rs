@@ -2,6 +2,7 @@
 //!
 //! They come from the replica, because the replicated state cannot change in these situations.
 
+use super::Missed;
 use super::Replica;
 use super::sync::Stage;
 use crate::node::{FRESH_MS, Now};
@@ -24,6 +25,7 @@ impl Replica {
             incompatible.map(|text| self.own_alarm(AlarmKind::HostLeftOut, text)),
             self.cannot_store().map(|why| self.own_alarm(AlarmKind::StoreNotWritable, unwritten(why))),
             self.claim_alarm(),
+            self.missed_request_alarm(),
             self.upgrade_alarm().or_else(|| self.lost_state_alarm()).or_else(|| self.votes_alarm()),
         ];
         alarms.into_iter().flatten()
@@ -62,6 +64,16 @@ impl Replica {
                 ))
                 .on([other])
         })
+    }
+
+    fn missed_request_alarm(&self) -> Option<Alarm> {
+        let (Missed::Request(host, _), [_]) = (self.voter.missed, self.members()) else { return None };
+        let other = self.state.node_name(host);
+        let text = format!(
+            "{other} has accepted changes that this host does not know, so no VM starts here. Start belayd on {other}. If \
+             that host is off and will stay off, run: belay start-alone"
+        );
+        Some(AlarmKind::StateIsOutdated.alarm(text).on([other]))
     }
 
     fn upgrade_alarm(&self) -> Option<Alarm> {

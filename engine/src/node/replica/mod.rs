@@ -158,6 +158,7 @@ use round::Round;
 use sync::Stage;
 #[cfg(test)]
 pub(super) use transfer::PARTS_UNDER_WAY;
+pub(super) use voter::Missed;
 use voter::VoteEligibility;
 
 /// This host's copy of the state, and its part in the replication.

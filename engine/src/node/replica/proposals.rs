@@ -71,6 +71,7 @@ impl Proposals {
             | EntryPayload::Facts { .. }
             | EntryPayload::FoundDefinition { .. }
             | EntryPayload::Edited { .. }
+            | EntryPayload::FileRead { .. }
             | EntryPayload::StartedWith { .. }
             | EntryPayload::SetAside { .. }
             | EntryPayload::Choices { .. }

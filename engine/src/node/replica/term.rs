@@ -8,7 +8,7 @@ use super::claim::Contest;
 use super::clock::Clock;
 use super::sync::{Joined, Stage};
 use super::term_votes::TermVotes;
-use super::{Observer, Replica};
+use super::{Missed, Observer, Replica};
 use crate::mutant::{self, Mutant};
 use crate::node::{Action, Step};
 use crate::state::VoterSet;
@@ -31,6 +31,35 @@ impl Replica {
     /// The daemon is leaving the ring, so it must not help to open another term.
     pub(crate) fn stop_voting(&mut self) {
         self.voter.leave();
+    }
+
+    /// Takes note of what the witness says about requests that this host of a pair has missed.
+    pub(crate) fn note_missed(&mut self, step: &mut Step, missed: Missed) {
+        let missed = match missed {
+            // A term that is no later than that one would leave this host behind again.
+            Missed::Request(_, term) if Some(term) <= self.voter.gives_up && self.next_term() > Some(term) => {
+                Missed::Nothing
+            }
+            missed => missed,
+        };
+        if std::mem::replace(&mut self.voter.missed, missed) != missed {
+            self.vote(step);
+        }
+    }
+
+    /// Begins a round whose term is later than this one, and in which this host may vote alone.
+    pub(crate) fn go_on_without(&mut self, step: &mut Step, host: NodeId, term: Term) {
+        if self.voter.gives_up < Some(term) && self.members().len() == 1 {
+            self.voter.gives_up = Some(term);
+            let text = format!("continuing without the changes that only {} has", self.state.node_name(host));
+            step.log(Severity::Warning, text);
+            self.disk.promise(step, term);
+            self.open_round(step, Vec::new());
+        }
+    }
+
+    fn next_term(&self) -> Option<Term> {
+        if let Stage::Joined(joined) = &self.stage { Some(joined.term_votes.term()) } else { None }
     }
 
     pub(crate) fn quorum_reported(&mut self, step: &mut Step, ring: RingId, quorate: bool) {

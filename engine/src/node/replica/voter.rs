@@ -6,11 +6,25 @@
 //! given it the state again.
 //!
 //! The exception is a round with all configured hosts. No absent host can know more then, so A votes at once.
+//!
+//! One host of a two-node cluster does not vote alone either if the witness shows that it has missed a request.
 
 use crate::mutant::{self, Mutant};
 use crate::state::State;
 use belay_config::Validated;
-use belay_proto::NodeId;
+use belay_proto::{NodeId, Term};
+
+/// What the witnesses say about the requests that the other host of a pair has accepted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Missed {
+    /// This host may go on alone.
+    #[default]
+    Nothing,
+    /// No read has returned yet.
+    Unknown,
+    /// That host has accepted one in this term, which this host has not taken part in.
+    Request(NodeId, Term),
+}
 
 #[derive(Debug, Default)]
 pub(super) struct VoteEligibility {
@@ -20,6 +34,10 @@ pub(super) struct VoteEligibility {
     lost_state: bool,
     /// The daemon has left the ring and is about to exit.
     left: bool,
+    /// What keeps this host of a pair from going on alone.
+    pub(super) missed: Missed,
+    /// An administrator has chosen to lose the requests up to this term.
+    pub(super) gives_up: Option<Term>,
 }
 
 impl VoteEligibility {
@@ -51,7 +69,8 @@ impl VoteEligibility {
     pub(super) fn may_vote(&self, state: &State, members: &[NodeId]) -> bool {
         let all_present = |config: &Validated| config.nodes.keys().all(|id| members.contains(id));
         let knows_all = !self.lost_state || mutant::is(Mutant::LostStateVotes);
-        !self.left && (knows_all || self.newest_config(state).is_some_and(all_present))
+        let is_current = self.missed == Missed::Nothing || members.len() > 1;
+        !self.left && is_current && (knows_all || self.newest_config(state).is_some_and(all_present))
     }
 
     /// A host that has lost its state may have forgotten what it committed under its last claim.

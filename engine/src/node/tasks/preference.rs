@@ -22,8 +22,9 @@ use super::NodeTasks;
 use crate::node::{Now, Replica};
 use crate::state::Half;
 use crate::state::fencing::checks::silent_within;
-use crate::state::membership::record::NodeRecord;
+use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_config::model::Survivor;
+use belay_proto::entry::Departure;
 use belay_proto::health::Carrier;
 use belay_proto::{NodeId, NodeMode, Span};
 
@@ -65,7 +66,9 @@ impl NodeTasks {
         if is_idle_half(replica, now) {
             return if replica.is_asked_to_claim(now) {
                 Some(NOT_PREFERRED_MS)
-            } else if !rivals.all(|id| self.witness.sees_no_writes(replica, id, tied_ms, now)) {
+            } else if others.iter().any(|id| is_only_daemon_away(replica, *id, now))
+                || !rivals.all(|id| self.witness.sees_no_writes(replica, id, tied_ms, now))
+            {
                 None
             } else if replica.members().iter().any(|id| is_armed(replica, *id)) {
                 Some(NOT_PREFERRED_MS)
@@ -120,6 +123,17 @@ fn rivals<'a>(replica: &'a Replica, half: &'a Half, now: Now) -> impl Iterator<I
     let hosts = replica.state().config().into_iter().flat_map(|config| config.nodes.keys().copied());
     let is_apart = move |id: &NodeId| replica.round().is_some_and(|round| !round.hosts().contains(id));
     hosts.filter(move |id| !half.voters.contains(id) && is_apart(id) && !is_idle(replica, *id, now))
+}
+
+/// Whether a host that can run services is in the ring, and its daemon has left on purpose, as for an upgrade. It will need
+/// the witness when it returns.
+fn is_only_daemon_away(replica: &Replica, host: NodeId, now: Now) -> bool {
+    let has_left = |record: &NodeRecord| {
+        matches!(record.node_state, NodeState::Left { stopped: false } | NodeState::Leaving { how: Departure::Keep })
+    };
+    replica.round().is_some_and(|round| round.hosts().contains(&host))
+        && replica.state().node(host).is_some_and(has_left)
+        && !is_idle(replica, host, now)
 }
 
 /// Members without a vote count too, because their services need the quorum just as much.

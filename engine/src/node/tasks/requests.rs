@@ -12,7 +12,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, Replica, Step, too_large};
 use belay_proto::control::Verdict;
 use belay_proto::entry::{ClusterRequest, EntryPayload, Request};
-use belay_proto::{Code, FeatureGate, Protocol, RequestId};
+use belay_proto::{Code, FeatureGate, NodeId, Protocol, RequestId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// How long a request waits for the next term before it is refused.
@@ -84,6 +84,11 @@ impl Requests {
     /// When the next request is refused for lack of quorum. All wait for the same time, so this is the oldest one.
     pub(super) fn due_ms(&self, replica: &Replica) -> Option<u64> {
         if replica.term_is_open() { None } else { self.queue.front().map(|(_, refused_at_ms)| *refused_at_ms) }
+    }
+
+    /// Whether a request to fence this host is waiting for a term.
+    pub(crate) fn awaits_fencing_of(&self, host: NodeId) -> bool {
+        self.queue.iter().any(|(asked, _)| asked.request == ClusterRequest::Fence { node: host }.into())
     }
 
     fn is_below_limit(&self, replica: &Replica) -> bool {

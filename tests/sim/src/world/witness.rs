@@ -221,6 +221,13 @@ impl Sim {
         }
     }
 
+    /// Whether the witness tells this host of a pair that the other one has accepted a request which it lacks.
+    pub(crate) fn has_missed_request(&self, host: NodeId) -> bool {
+        let own = self.daemon(host).map(|daemon| daemon.node.state().term());
+        let mut records = self.witness.records.iter().flat_map(BTreeMap::values);
+        own.is_some() && records.any(|record| record.host != host && record.message.last_request > own)
+    }
+
     /// Whether the host is writing heartbeats that the others can read, so that they must not believe that it is off.
     pub(crate) fn writes_heartbeats(&self, host: NodeId) -> bool {
         let h = self.hosts.get(&host).filter(|h| h.powered && h.held_events.is_none());
@@ -266,6 +273,7 @@ impl Sim {
         let Some((setup, &slot)) = setup.and_then(|setup| Some((setup, setup.slots.get(&host)?))) else {
             return service.is_writing = false;
         };
+        message.last_request = setup.last_request;
         let record =
             Record { slot, key: setup.key.clone(), host, beat: Beat { boot: service.boot.into(), counter }, message };
         let mut pause = setup.token.0 / 4;

@@ -5,14 +5,17 @@
 //!
 //! * `tracks.rs` remembers the reads, and judges the heartbeat of an absent host.
 //! * `messages.rs` exchanges the requests and answers of hand-overs.
+//! * `missed_requests.rs` tells one host of a pair that its state is outdated.
 //! * `access.rs` finds out how well each witness works.
 //! * `upkeep.rs` creates and retires witnesses, and offers keys.
 
 mod access;
 mod messages;
+mod missed_requests;
 mod tracks;
 mod upkeep;
 
+use crate::node::replica::Missed;
 use crate::node::{Action, HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::fencing::checks::silent_within;
 use crate::state::witness::Absence;
@@ -34,6 +37,7 @@ pub(crate) struct WitnessTask {
     access: access::AccessMonitor,
     upkeep: upkeep::Upkeep,
     messages: messages::Messages,
+    missed_requests: missed_requests::MissedRequests,
     /// The absent hosts, each with the moment at which this node learned of its absence.
     absent: BTreeMap<NodeId, (Absence, u64)>,
     term_opened_ms: u64,
@@ -54,8 +58,12 @@ impl WitnessTask {
             News::Scan(scan) => {
                 self.access.note_read(scan.witness, step.now);
                 self.tracks.note(&scan);
+                self.missed_requests.note(&scan);
             }
-            News::ReadFailed(witness, fault) => self.access.note_read_failure(witness, fault),
+            News::ReadFailed(witness, fault) => {
+                self.access.note_read_failure(witness, fault);
+                self.missed_requests.note_failure();
+            }
             News::WriteFailed(witness, fault) => self.access.note_write_failure(witness, fault, step.now),
             News::Vote { id, result } => self.access.note_votes(id, result.err()),
             News::Key(key) => send(replica, step, Report::Key(key)),
@@ -95,6 +103,10 @@ impl WitnessTask {
     /// The request for a hand-over that a member is making to this host at present.
     pub(crate) fn request_to_this_host(&self, replica: &Replica, now: Now) -> Option<Request> {
         if replica.term_is_open() { None } else { messages::request_to_this_host(replica, &self.tracks, now) }
+    }
+
+    pub(crate) fn missed(&mut self, replica: &Replica, now: Now) -> Missed {
+        self.missed_requests.judge(replica, now)
     }
 
     /// Runs after every event. `answer` is what this host has to say about its own hand-over.
@@ -206,7 +218,8 @@ impl WitnessTask {
         let is_unproven = |(_, absence): (NodeId, Absence)| absence == Absence::Unproven;
         let is_awaited = || state.victims().next().is_some() || state.held_claims().next().is_some();
         // A drained host must see whether the other half is alive before it claims the tie-breaker.
-        let watches = || overview.absent_hosts().any(is_unproven) || replica.is_tied();
+        let watches =
+            || overview.absent_hosts().any(is_unproven) || replica.is_tied() || missed_requests::applies(replica);
         let pace = if !context.has_witness() {
             Pace::Never
         } else if replica.term_is_open() && (is_awaited() || overview.awaits_readings()) {
@@ -236,6 +249,7 @@ fn setup(replica: &Replica) -> Option<Setup> {
         token: Span(context.cluster()?.totem.token_ms.into()),
         writes: !overview.needs_no_heartbeat(me),
         vote: replica.state().place_of_vote(me),
+        last_request: context.last_request,
     })
 }
 
