@@ -47,6 +47,10 @@ pub struct Renewal {
     pub round: u64,
     /// Whether corosync gets a new key. It gets none if encryption is off, or if `corosync.conf` is written by hand.
     pub with_key: bool,
+    /// The cluster has begun it by itself, because a host could not encrypt migrations. It replaces only QEMU's
+    /// certificates.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
     /// The last step that all hosts had completed before one of them failed.
     pub reached: RenewalStep,
     /// The hosts that take part. The first one makes the secrets.
@@ -68,5 +72,5 @@ pub struct RenewalReply {
 crate::since! {
     enum RenewalStep { TRUST: Asked, Ready, Trusts, Uses, Done; }
     struct Progress { TRUST: step, public_key, sealed, trouble; }
-    struct Renewal { TRUST: round, with_key, reached, hosts; }
+    struct Renewal { TRUST: round, with_key, reached, hosts; V0_6: is_automatic; }
 }

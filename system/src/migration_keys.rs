@@ -31,6 +31,14 @@ pub fn usable() -> bool {
     !Path::new(PREFERRED).exists() && usable_in(Path::new(FOLDER), &fs::read_to_string(QEMU_CONF).unwrap_or_default())
 }
 
+/// Whether QEMU on this host has no certificates, and would use them if Belay made some.
+#[must_use]
+pub fn wanted() -> bool {
+    let conf = fs::read_to_string(QEMU_CONF).unwrap_or_default();
+    let is_missing = |path| fs::symlink_metadata(path).is_err();
+    is_missing(FOLDER) && is_missing(PREFERRED) && group_in(&conf).is_some() && !redirects(Path::new(FOLDER), &conf)
+}
+
 /// The group with which QEMU runs on this host.
 #[must_use]
 pub fn qemu_group() -> Option<Gid> {
@@ -40,8 +48,11 @@ pub fn qemu_group() -> Option<Gid> {
 fn usable_in(folder: &Path, conf: &str) -> bool {
     let Some(group) = group_in(conf) else { return false };
     let readable = |key: &&str| fs::metadata(folder.join(key)).is_ok_and(|key| key.gid() == group.as_raw());
-    let redirects = |name: &&str| setting(conf, name).is_some_and(|value| Path::new(value) != folder);
-    folder.join(MARK).exists() && KEYS.iter().all(readable) && !OVERRIDING_SETTINGS.iter().any(redirects)
+    folder.join(MARK).exists() && KEYS.iter().all(readable) && !redirects(folder, conf)
+}
+
+fn redirects(folder: &Path, conf: &str) -> bool {
+    OVERRIDING_SETTINGS.iter().any(|name| setting(conf, name).is_some_and(|value| Path::new(value) != folder))
 }
 
 fn group_in(conf: &str) -> Option<Gid> {

@@ -61,7 +61,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
         libvirt: None,
         qemu: QemuCertificates::of_this_host(),
     };
-    let result = part.take_steps(me, renewal.renewal.with_key);
+    let result = part.take_steps(me, &renewal.renewal);
     if let Err(failure) = &result
         && last(socket).is_ok_and(|last| last.runs)
     {
@@ -71,11 +71,11 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
 }
 
 impl HostRotation<'_> {
-    fn take_steps(&mut self, me: NodeId, with_key: bool) -> Result<(), Failure> {
+    fn take_steps(&mut self, me: NodeId, &Renewal { with_key, is_automatic, .. }: &Renewal) -> Result<(), Failure> {
         let own = self.cluster.nodes.get(&me).ok_or_else(|| Failure::of("this host is not a member"))?;
         let holder = Holder { name: &own.name, address: corosync::address(own) };
         let libvirt = Certificates::of_this_host();
-        self.libvirt = libvirt.are_renewable()?.then_some(libvirt);
+        self.libvirt = (!is_automatic && libvirt.are_renewable()?).then_some(libvirt);
         let secrets = self.receive(me)?;
 
         let trusted = self.trust(Trust::Also, &secrets).and_then(|()| {

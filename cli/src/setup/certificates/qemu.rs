@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 const TRUSTED: &str = "ca-cert.pem";
 const CERTIFICATES: [&str; 2] = ["server-cert.pem", "client-cert.pem"];
 const EXPLANATION: &str = "Belay made these certificates, and replaces them when the cluster renews its secrets.\n\
-                           Without this file, Belay leaves the folder alone, and does not encrypt migrations of this host.\n";
+                           Without this file, Belay leaves the folder alone, and tunnels the migrations of this host.\n";
 
 /// QEMU's certificates on this host.
 pub(crate) struct QemuCertificates {

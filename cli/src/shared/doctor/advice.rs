@@ -1,8 +1,7 @@
-//! Settings that a new cluster gets, and that an upgrade does not add because each has a price.
+//! Improvements that only the administrator can make, because they need storage or a network.
 //!
 //! They are no problems, so they leave the exit status of `belay doctor` as it is.
 
-use crate::shared::config::fallback::{SILENT_GRACE, recommended_ride_out};
 use crate::shared::second_link::SecondLink;
 use belay_config::Cluster;
 use belay_config::model::WitnessUse;
@@ -17,12 +16,8 @@ pub(super) fn of_cluster(state: &State, results: &ChecksReply) -> Vec<String> {
              the cluster keeps working while one switch is down"
         )
     });
-    let uses_nfs = !results.nfs_shares.is_empty();
-    let of_config = |config: &Cluster| {
-        let witness = if state.witnesses().is_empty() { of_missing_witness(config, results) } else { None };
-        of_settings(config, uses_nfs).into_iter().chain(witness)
-    };
-    state.config().into_iter().flat_map(|config| of_config(config)).chain(second_link).collect()
+    let without_witness = if state.witnesses().is_empty() { state.config() } else { None };
+    without_witness.and_then(|config| of_missing_witness(config, results)).into_iter().chain(second_link).collect()
 }
 
 /// Only a shared directory gets a witness automatically. A VM that can run on a second host has shared storage of some
@@ -37,42 +32,10 @@ fn of_missing_witness(cluster: &Cluster, results: &ChecksReply) -> Option<String
     })
 }
 
-fn of_settings(cluster: &Cluster, uses_nfs: bool) -> Vec<String> {
-    let settings = &cluster.fence_daemon;
-    let mut advice = Vec::new();
-    if cluster.nodes.len() > 1 && settings.silent_grace.is_none() {
-        advice.push(format!(
-            "a cable that is out for seconds can get a host fenced. Add silent_grace=\"{SILENT_GRACE}\" to <fence_daemon>, \
-             which delays the failover of a hung host by that time, or \"0\" to keep things as they are"
-        ));
-    }
-    if let Some(time) = recommended_ride_out(cluster, cluster.tie_breaker().is_some())
-        && settings.ride_out.is_none()
-        && cluster.nodes.keys().any(|host| cluster.uses_watchdog(*host))
-    {
-        advice.push(format!(
-            "an outage of the network can make the watchdogs reset all hosts. Add ride_out=\"{time}\" to <fence_daemon>, which \
-             delays a failover by that time if no fence device answers, or \"0\" to keep things as they are"
-        ));
-    }
-    if uses_nfs && cluster.nodes.len() > 1 && settings.release_nfs_locks.is_none() {
-        advice.push(
-            "a failover on NFS waits for the dead host's lease, which often takes 90 s. Add release_nfs_locks=\"1\" to \
-             <fence_daemon>, so that Belay releases the locks of a fenced host, or \"0\" to keep things as they are"
-                .to_owned(),
-        );
-    }
-    advice
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use belay_proto::control::Unprotected;
-
-    fn advice(elements: &str, uses_nfs: bool) -> String {
-        of_settings(&cluster(elements), uses_nfs).concat()
-    }
 
     #[test]
     fn a_witness_is_recommended_for_vms_that_can_fail_over_unless_it_is_turned_off() {
@@ -98,24 +61,5 @@ mod tests {
             (1..=3).map(node).collect::<String>()
         );
         belay_config::read("cluster.conf", &text).cluster.unwrap()
-    }
-
-    #[test]
-    fn releasing_locks_is_recommended_only_with_vms_on_nfs() {
-        let is_advised = |elements, uses_nfs| advice(elements, uses_nfs).contains("release_nfs_locks=\"1\"");
-        assert!(is_advised("", true));
-        assert!(!is_advised("", false) && !is_advised("<fence_daemon release_nfs_locks='0'/>", true));
-    }
-
-    fn settings_advised(elements: &str) -> Vec<&'static str> {
-        let advice = advice(elements, false);
-        ["silent_grace=\"10s\"", "ride_out=\"5m\""].into_iter().filter(|setting| advice.contains(setting)).collect()
-    }
-
-    #[test]
-    fn a_setting_is_recommended_until_the_file_has_any_value_for_it() {
-        assert_eq!(settings_advised(""), ["silent_grace=\"10s\""]);
-        assert_eq!(settings_advised("<totem profile='fast'/><fence_daemon watchdog='fallback'/>"), ["ride_out=\"5m\""]);
-        assert!(settings_advised("<fence_daemon watchdog='fallback' silent_grace='0' ride_out='0'/>").is_empty());
     }
 }

@@ -65,11 +65,18 @@ pub(crate) fn examine(socket: &Path, results: &ChecksReply, wait: Span) -> Resul
         status.members.iter().filter(|host| !has_keys(host)).map(|host| host.name.clone()).collect();
     if is_complete && without_keys.is_empty() {
         fine.push(ENCRYPTION);
-    } else if without_keys.len() < status.members.len() {
-        let text = "live migrations to and from this host are not encrypted, because its QEMU does not use Belay's \
-            certificates. If the host has no /etc/pki/qemu, run: belay renew";
-        let online = |name: &String| status.members.iter().any(|host| host.online && host.name == *name);
-        let hosts: Vec<String> = without_keys.into_iter().filter(online).collect();
+    } else if !state.renewal().runs {
+        let text = "its QEMU has no certificates from Belay, so its migrations are tunnelled, which is slower and ignores \
+            migration_address. With qemu+tcp, they are not encrypted. Move /etc/pki/qemu away if it exists, and run: belay renew";
+        let lacks_keys = |host: &&MemberStatus| {
+            let could_have_them = state.corosync_file(host.id).is_some_and(|file| file.wants_migration_keys);
+            let settings = state.config().and_then(|config| config.nodes.get(&host.id));
+            let has_network = settings.is_some_and(|it| it.migration_address.is_some());
+            host.online
+                && !has_keys(host)
+                && (could_have_them || has_network || without_keys.len() < status.members.len())
+        };
+        let hosts: Vec<String> = status.members.iter().filter(lacks_keys).map(|host| host.name.clone()).collect();
         problems.extend((!hosts.is_empty()).then(|| Problem { hosts, ..Problem::new(ENCRYPTION, text) }));
     }
     problems.extend(found);

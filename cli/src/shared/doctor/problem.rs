@@ -177,7 +177,7 @@ impl DoctorReport {
             let _ = writeln!(end, "NFS locks\n  {}\n", self.nfs_shares.join("\n  "));
         }
         if !self.advice.is_empty() {
-            let _ = writeln!(end, "recommended (belay config edit changes settings)\n  {}\n", self.advice.join("\n  "));
+            let _ = writeln!(end, "recommended\n  {}\n", self.advice.join("\n  "));
         }
         if !self.fine.is_empty() {
             let _ = writeln!(end, "No problems found in: {}.", self.fine.join(", "));

@@ -43,6 +43,14 @@ pub(in crate::vm) fn target_uri(vm: &Vm, to: &Target) -> String {
     libvirt_uri(vm.migration_uri.as_deref(), host)
 }
 
+/// Whether libvirt encrypts its connection to this URI. Without a transport, it uses TLS.
+fn is_encrypted(uri: &str) -> bool {
+    uri.split_once("://").is_some_and(|(scheme, rest)| match scheme.split_once('+') {
+        Some((_, transport)) => transport == "tls" || transport.contains("ssh"),
+        None => !rest.starts_with('/'),
+    })
+}
+
 #[derive(Debug)]
 pub(super) enum Migrate {
     WaitsForSlot,
@@ -149,13 +157,16 @@ impl Migrate {
         let Some(vm) = state.task.service.kind.vm() else {
             return Some(migration_ended(false, "only VMs can be migrated".to_owned()));
         };
+        let to = target_uri(vm, &state.task.to);
+        // Without certificates for QEMU, only libvirt's own connection can keep the guest's memory secret.
+        let tunnelled = vm.tunnelled || !state.task.encrypted && is_encrypted(&to);
         let what = CallKind::Migrate {
             name: state.domain(),
-            to: target_uri(vm, &state.task.to),
+            to,
             live: vm.migrate == Migration::Live,
-            tunnelled: vm.tunnelled,
+            tunnelled,
             // A tunnelled migration goes through libvirt's own connection, so QEMU's TLS does not apply.
-            tls_name: (state.task.encrypted && !vm.tunnelled).then(|| state.task.to.name.clone()),
+            tls_name: (state.task.encrypted && !tunnelled).then(|| state.task.to.name.clone()),
             snapshots: state.task.local_state.carried.get(&Part::Snapshots).cloned(),
             route: Some(state.outgoing(context).map(|outgoing| outgoing.route.clone()).unwrap_or_default()),
         };
