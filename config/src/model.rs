@@ -80,8 +80,7 @@ pub struct Cluster {
     pub failover_domains: BTreeMap<String, FailoverDomain>,
     /// `rm/@migration_uri`: the default for VMs that have no migration URI of their own.
     pub migration_uri: Option<String>,
-    /// `rm/@reserve_percent`: the share of a host's ordinary memory that is kept for the host itself. If it is
-    /// set, huge pages are a limit too.
+    /// `rm/@reserve_percent`: the share of a host's ordinary memory that is kept for the host itself.
     pub reserve_percent: Option<u32>,
     /// `rm/@libvirt_edits`.
     #[serde(default)]
@@ -223,6 +222,7 @@ pub enum DefinitionWriters {
 pub enum GuestShutdown {
     /// Recover it, as after a failure.
     #[default]
+    #[serde(alias = "restart")]
     Recover,
     /// Leave it off until an administrator enables it.
     Stop,
@@ -448,6 +448,12 @@ impl Definition {
     pub fn is_in_libvirt(&self, name: &str) -> bool {
         self.files(name).iter().any(|file| file.starts_with("/etc/libvirt"))
     }
+
+    /// Whether it may be the very file in which libvirt keeps the domain, and which it rewrites at each change.
+    #[must_use]
+    pub fn is_written_by_libvirt(&self, name: &str) -> bool {
+        self.files(name).iter().any(|file| file.parent() == Some(Path::new("/etc/libvirt/qemu")))
+    }
 }
 
 impl Node {
@@ -512,6 +518,20 @@ impl Cluster {
                 WatchdogUse::Fallback => self.nodes.len() >= 3 || has_tie_breaker || node.methods.is_empty(),
                 WatchdogUse::Never => false,
             })
+    }
+
+    /// The `ride_out` of a file that has none.
+    ///
+    /// With fence devices, it delays a failover only if they fail. Without them it would delay every failover.
+    #[must_use]
+    pub fn default_ride_out(&self, has_tie_breaker: bool) -> Option<Span> {
+        if self.nodes.values().any(|node| node.methods.is_empty()) {
+            None
+        } else if self.has_two_links() {
+            has_tie_breaker.then_some(FenceDaemon::STORAGE_FAILOVER)
+        } else {
+            Some(FenceDaemon::SWITCH_REBOOT)
+        }
     }
 
     /// Whether corosync has a second link. Corosync rejects a link that only some hosts have.

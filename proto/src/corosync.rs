@@ -22,8 +22,11 @@ pub struct CorosyncFile {
     /// Whether QEMU has Belay's certificates, and so can encrypt a migration.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub migration_keys: bool,
+    /// Whether QEMU has no certificates at all, and would use Belay's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_migration_keys: bool,
 }
 
 crate::since! {
-    struct CorosyncFile { FIRST: text, key, encrypted, by_hand, trouble; TRUST: migration_keys; }
+    struct CorosyncFile { FIRST: text, key, encrypted, by_hand, trouble; TRUST: migration_keys; V0_6: wants_migration_keys; }
 }

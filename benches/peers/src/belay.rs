@@ -9,11 +9,10 @@ use std::path::Path;
 /// `belayd` and everything that it starts.
 pub(crate) const SERVICE: &str = "belayd";
 
-/// The lab's `cluster.conf`, with the `silent_grace` that `belay init` writes. All VMs prefer the first host.
+/// The lab's `cluster.conf`. All VMs prefer the first host.
 pub(crate) fn configuration(guests: &[Guest], fencing: Fencing) -> Result<String> {
     let guests: Vec<Guest> = guests.iter().map(|guest| Guest { attributes: "domain=\"home\"", ..*guest }).collect();
     let mut text = cluster::configuration(&HOSTS.map(|host| (host, "off")), &guests)?;
-    text = text.replace("<fence_daemon", "<fence_daemon silent_grace=\"10s\"");
     if fencing == Fencing::Watchdog {
         for name in ["fence", "fencedevices"] {
             text = text.replace(&format!("<{name}>"), "<!--").replace(&format!("</{name}>"), "-->");

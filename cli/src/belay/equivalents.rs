@@ -78,10 +78,7 @@ pub(super) const EQUIVALENTS: &[(&[&str], &[Suggestion])] = &[
     (&["resource enable", "resource start", "vm start", "service start"], &[ENABLE]),
     (
         &["resource disable", "resource stop", "vm stop", "service stop"],
-        &[
-            ("belay disable NAME", "stop a VM or service, and keep it stopped"),
-            ("belay stop NAME", "stop it only until a host joins or leaves"),
-        ],
+        &[("belay disable NAME", "stop a VM or service, and keep it stopped")],
     ),
     (
         &["resource restart", "vm restart", "service restart"],

@@ -18,7 +18,7 @@ mod fence;
 mod fence_device;
 mod firewall;
 mod help;
-mod import;
+pub(crate) mod import;
 mod init;
 mod install;
 mod invite;

@@ -1,4 +1,4 @@
-//! `belay enable`, `disable`, `stop`, `restart`, `relocate`, `freeze`, `unfreeze` and `convalesce`: each sends a
+//! `belay enable`, `disable`, `restart`, `relocate`, `freeze`, `unfreeze` and `convalesce`: each sends a
 //! request for each of the named VMs or resource groups.
 //!
 //! The doc comments on the clap types are the `--help` texts.
@@ -6,13 +6,11 @@
 use crate::shared::client::Client;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{connect, connect_and_warn, named_member, named_service};
-use crate::shared::names::service;
 use crate::shared::request::{one_at_a_time, submit_and_report};
 use crate::shared::submit::TimeoutOptions;
+use belay_proto::ServiceName;
 use belay_proto::control::Status;
 use belay_proto::entry::{Request, ServiceRequest};
-use belay_proto::text::word;
-use belay_proto::{ServiceName, ServiceState};
 use clap::{Args, Subcommand};
 use std::path::Path;
 
@@ -30,23 +28,18 @@ Unlike this command, `clusvcadm -e` starts it on the local host by default."
     )]
     Enable(ServiceToArgs),
     /// Stop a VM or service and keep it stopped until it is enabled
-    #[command(after_help = "\
+    #[command(
+        visible_alias = "stop",
+        after_help = "\
 Belay asks the guest to shut down, and kills it if it is still running after its
 stop timeout (2 minutes by default), unless the VM has no_kill. Before Belay
 stops a service, it shuts down everything that depends on that service.
 
 Examples:
   belay disable vm:web1
-  belay disable web1 web2 db")]
+  belay disable web1 web2 db"
+    )]
     Disable(ServiceArgs),
-    /// Stop a VM or service only until a host next joins or leaves
-    #[command(after_help = "\
-The VM or service starts again the next time a host joins or leaves the cluster,
-which includes a restart of belayd. To keep it stopped, use `belay disable`.
-
-Example:
-  belay stop vm:web1")]
-    Stop(ServiceArgs),
     /// Stop a VM or service and start it on the same host
     #[command(after_help = "Example:\n  belay restart vm:web1")]
     Restart(ServiceArgs),
@@ -110,12 +103,7 @@ impl RequestCommand {
     fn arguments(&self) -> &ServiceArgs {
         match self {
             Self::Enable(ServiceToArgs { of, .. }) | Self::Relocate(ServiceToArgs { of, .. }) => of,
-            Self::Disable(of)
-            | Self::Stop(of)
-            | Self::Restart(of)
-            | Self::Freeze(of)
-            | Self::Unfreeze(of)
-            | Self::Convalesce(of) => of,
+            Self::Disable(of) | Self::Restart(of) | Self::Freeze(of) | Self::Unfreeze(of) | Self::Convalesce(of) => of,
         }
     }
 
@@ -139,7 +127,6 @@ impl RequestCommand {
             Self::Enable(to) => ServiceRequest::Enable { service, target: target(to)?, by_domain: to.to.is_none() },
             Self::Relocate(to) => ServiceRequest::Relocate { service, target: target(to)? },
             Self::Disable(_) => ServiceRequest::Disable { service },
-            Self::Stop(_) => ServiceRequest::Stop { service },
             Self::Restart(_) => ServiceRequest::Restart { service },
             Self::Freeze(_) => ServiceRequest::Freeze { service },
             Self::Unfreeze(_) => ServiceRequest::Unfreeze { service },
@@ -167,13 +154,5 @@ fn send(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let request = command.request_for(name.clone(), status)?;
-    let exit_status =
-        submit_and_report(client, socket, request, command.arguments().patience.timeouts(), status, console)?;
-    if matches!(command, RequestCommand::Stop(_))
-        && service(status, name).is_some_and(|it| it.state != ServiceState::Disabled)
-    {
-        let name = word(name.as_str());
-        console.print(&format!("It stays stopped until a host joins or leaves, or a belayd restarts.\nTo keep it stopped: belay disable {name}\n"))?;
-    }
-    Ok(exit_status)
+    submit_and_report(client, socket, request, command.arguments().patience.timeouts(), status, console)
 }

@@ -27,7 +27,6 @@ pub(crate) const SECTIONS: [(&str, &str, &[&str]); 7] = [
         &[
             "enable",
             "disable",
-            "stop",
             "restart",
             "migrate",
             "balance",

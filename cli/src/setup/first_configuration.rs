@@ -1,7 +1,6 @@
-//! The `cluster.conf` with which a new cluster begins.
+//! The `cluster.conf` with which a new cluster begins. It has only facts about the site, and no defaults.
 
 use super::host::{HostFacts, edits};
-use crate::shared::config::fallback::SILENT_GRACE;
 use crate::shared::console::Failure;
 use belay_config::{Cluster, edit};
 
@@ -9,17 +8,14 @@ use belay_config::{Cluster, edit};
 /// the certificates.
 const TLS_URI: &str = "qemu+tls://%s/system";
 
-/// The share of each host's memory that a new cluster keeps for the host itself and for QEMU's overhead.
-const RESERVE_PERCENT: u32 = 5;
-
 pub(crate) fn first_configuration(name: &str, host: &HostFacts) -> Result<String, Failure> {
     let name = edit::escaped(name);
     let empty = format!(
         "<?xml version=\"1.0\"?>\n<!-- Change it on any host, then: belay config apply -->\n\
          <cluster name=\"{name}\" config_version=\"1\">\n  \
-         <fence_daemon silent_grace=\"{SILENT_GRACE}\" release_nfs_locks=\"1\"/>\n  \
+         <fence_daemon/>\n  \
          <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
-         <rm migration_uri=\"{TLS_URI}\" reserve_percent=\"{RESERVE_PERCENT}\" libvirt_edits=\"adopt\">\n  </rm>\n</cluster>\n"
+         <rm migration_uri=\"{TLS_URI}\">\n  </rm>\n</cluster>\n"
     );
     edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::new(2, format!("belay: {error}")))
 }
@@ -30,7 +26,7 @@ mod tests {
     use crate::shared::config::fallback::{accept_bmc_only, use_watchdog};
     use crate::shared::config::witness;
     use belay_config::edit::Edit;
-    use belay_config::model::LibvirtEdits;
+    use belay_config::model::{FenceDaemon, GuestShutdown, LibvirtEdits};
     use belay_config::{means_the_same, template};
 
     fn host(number: u8) -> HostFacts {
@@ -51,10 +47,30 @@ mod tests {
             assert_eq!(reading.render(false), "", "{text}");
             let cluster = reading.cluster.expect("a cluster");
             assert_eq!((cluster.nodes.len(), cluster.two_node), (usize::from(number), number == 2), "{text}");
-            assert_eq!((cluster.reserve_percent, cluster.libvirt_edits), (Some(5), LibvirtEdits::Adopt));
-            assert_eq!(cluster.fence_daemon.silent_grace, Some(SILENT_GRACE));
-            assert_eq!(cluster.fence_daemon.release_nfs_locks, Some(true));
             text = edit::apply(&text, &edits(&cluster, &host(number + 1))).expect("a change");
+        }
+    }
+
+    /// `init --yes` and the Ansible role write the same first file. A scenario of the simulator covers the upgrade.
+    #[test]
+    fn a_cluster_behaves_the_same_however_it_was_made() {
+        let by_hand = "<cluster name='c' config_version='1'><clusternodes><clusternode name='node1' nodeid='1'><fence><method>\
+            <device name='d'/></method></fence></clusternode></clusternodes><fencedevices>\
+            <fencedevice name='d' agent='fence_ipmilan' ipaddr='192.0.2.111'/></fencedevices><rm/></cluster>";
+        let cib = "<cib><configuration><nodes><node id='1' uname='node1'/></nodes><resources>\
+            <primitive id='d' class='stonith' type='fence_ipmilan'><instance_attributes id='a'>\
+            <nvpair id='b' name='pcmk_host_list' value='node1'/><nvpair id='c' name='ip' value='192.0.2.111'/>\
+            </instance_attributes></primitive></resources></configuration></cib>";
+        let imported = crate::belay::import::pacemaker::import(cib).unwrap().conf;
+        let by_init = first_configuration("c", &HostFacts { second_address: None, ..host(1) }).unwrap();
+        for text in [by_hand, &imported, &by_init] {
+            let text = edit::apply(text, &[Edit::AddVm("web1".to_owned(), Vec::new())]).unwrap();
+            let cluster = belay_config::read("", &text).cluster.unwrap();
+            let FenceDaemon { silent_grace, ride_out, release_nfs_locks, .. } = cluster.fence_daemon;
+            let waits = [silent_grace, ride_out].map(|time| time.map(|time| time.0 / 1000));
+            assert_eq!((waits, release_nfs_locks), ([Some(10), Some(300)], Some(true)), "{text}");
+            assert_eq!((cluster.reserve_percent, cluster.libvirt_edits), (Some(5), LibvirtEdits::Adopt), "{text}");
+            assert!(cluster.services.values().map(|vm| vm.policy.guest_shutdown).eq([GuestShutdown::Stop]), "{text}");
         }
     }
 

@@ -43,3 +43,8 @@ pub(crate) fn path_from(variable: &str, default: &str) -> PathBuf {
 pub(crate) fn uses_dlm() -> bool {
     std::path::Path::new("/etc/dlm/dlm.conf").exists()
 }
+
+/// A helper that was installed together with this program.
+pub(crate) fn shipped(name: &str) -> Option<PathBuf> {
+    Some(std::env::current_exe().ok()?.parent()?.with_file_name("libexec/belay").join(name))
+}

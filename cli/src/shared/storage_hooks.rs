@@ -20,8 +20,7 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Lists the hooks in this host's two `patch.d` directories: the one that Belay ships, and the administrator's.
 pub(crate) fn patch_programs() -> Listing {
-    let shipped =
-        std::env::current_exe().ok().and_then(|own| Some(own.parent()?.with_file_name("libexec/belay/patch.d")));
+    let shipped = crate::shared::paths::shipped("patch.d");
     let folders = Vec::from_iter(shipped.into_iter().chain([cluster_conf().with_file_name("patch.d")]));
     list_hooks(&folders, Naming::PatchSteps)
 }
@@ -41,7 +40,7 @@ pub(crate) fn objection(status: &Status, host: &str) -> Option<String> {
     }
     let mut programs = to_attempt(patch_programs()).into_iter().filter(|(name, _)| OF_STORAGE.contains(&name.as_str()));
     programs.find_map(|(name, path)| {
-        let ended = Hook::new(&path, Naming::PatchSteps).run(ANSWERS_WITHIN, |hook| {
+        let ended = Hook::new(&path).run(ANSWERS_WITHIN, |hook| {
             hook.env("BELAY_PATCH_HOST", host).env("BELAY_THIS_HOST", member_name(status, status.node)).merge_output()
         });
         match ended {

@@ -272,7 +272,7 @@ fn each_command_sends_its_request() {
             ServiceRequest::Enable { service: guest(), target: Some(NodeId(2)), by_domain: false }.into(),
         ),
         ("belay disable guest1", ServiceRequest::Disable { service: guest() }.into()),
-        ("belay stop guest1", ServiceRequest::Stop { service: guest() }.into()),
+        ("belay stop guest1", ServiceRequest::Disable { service: guest() }.into()),
         ("belay restart guest1", ServiceRequest::Restart { service: guest() }.into()),
         (
             "belay relocate guest1 --to node2",

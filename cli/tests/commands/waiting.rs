@@ -71,13 +71,11 @@ fn wait_and_the_end_of_maintenance_last_as_long_as_the_migration_back() {
 }
 
 #[test]
-fn stop_says_how_long_it_lasts_and_start_ends_it() {
+fn the_status_says_how_long_a_stop_lasts_and_start_ends_it() {
     let mut status = healthy();
     (status.services[0].state, status.services[0].serving) = (ServiceState::Stopped, Some(Serving::NotWanted));
     let world = TestCluster::new(Script::new(status));
-    for line in ["belay stop a", "belay status"] {
-        assert!(run(world.socket(), 80, line).out.contains("until a host joins or leaves"), "{line}");
-    }
+    assert!(run(world.socket(), 80, "belay status").out.contains("until a host joins or leaves"));
     assert_eq!(run(world.socket(), 80, "belay start a").out, "enable vm:a: done; it runs on n1\n");
 }
 

@@ -8,7 +8,7 @@ use super::addresses::{Link, Resolver, links, resolve_like_corosync};
 use super::difference::CorosyncConf;
 use super::{FIRST_PORT, quorum_device, write};
 use crate::edit::{Edit, Subject};
-use crate::model::{Cluster, KnownAgent};
+use crate::model::{Cluster, KnownAgent, Totem};
 
 const DEVICE: &str = "quorum.device.net.host";
 
@@ -20,8 +20,11 @@ const FIXED: [(&str, &str); 4] = [
     ("quorum.device.net.port", "5403"),
 ];
 
-/// The edits that carry the addresses and the quorum device of this file over to `cluster.conf`. Values that
-/// `cluster.conf` already sets are not overwritten.
+/// corosync adds this many milliseconds to the token timeout for each host beyond the second, unless its file says otherwise.
+const TOKEN_COEFFICIENT: u32 = 650;
+
+/// The edits that carry the addresses, the quorum device and a longer token timeout of this file over to `cluster.conf`.
+/// Values that `cluster.conf` already sets are not overwritten.
 #[must_use]
 pub fn keeping(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) -> Vec<Edit> {
     let set = |subject, attribute: &str, value| Edit::Set { subject, attribute: attribute.into(), value: Some(value) };
@@ -50,13 +53,27 @@ pub fn keeping(cluster: &Cluster, corosync_conf: &str, resolve: Resolver<'_>) ->
             edits.push(set(Subject::Vm(name.name().to_owned()), "migration_mapping", pairs.join(",")));
         }
     }
-    if let Some(host) = CorosyncConf::read(corosync_conf).get(DEVICE)
+    let written = CorosyncConf::read(corosync_conf);
+    if let Some(token_ms) = token_ms(&written).filter(|ms| *ms > cluster.totem.token_ms)
+        && cluster.totem.token_ms == Totem::default().token_ms
+    {
+        edits.push(set(Subject::Totem, "token", token_ms.to_string()));
+    }
+    if let Some(host) = written.get(DEVICE)
         && cluster.two_node
         && cluster.qdevice.is_none()
     {
         edits.push(set(Subject::Qdevice, "host", host.to_owned()));
     }
     edits
+}
+
+/// The token timeout that corosync uses, if somebody has chosen one.
+fn token_ms(written: &CorosyncConf) -> Option<u32> {
+    let number = |setting| written.get(setting)?.parse::<u32>().ok();
+    let further_hosts = u32::try_from(written.nodes.len().saturating_sub(2)).ok()?;
+    let coefficient = number("totem.token_coefficient").unwrap_or(TOKEN_COEFFICIENT);
+    number("totem.token")?.checked_add(coefficient.checked_mul(further_hosts)?)
 }
 
 /// What would change for the worse if Belay's file replaced this one, as one sentence each.

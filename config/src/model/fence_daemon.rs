@@ -19,19 +19,17 @@ pub struct FenceDaemon {
     pub watchdog: WatchdogUse,
     /// The minimum time from the last feeding of a watchdog until it resets its host.
     pub watchdog_timeout: Span,
-    /// For how long a host keeps feeding its watchdog after it has lost the majority. `None` if the file does not say,
-    /// which has the same effect as 0.
+    /// For how long a host keeps feeding its watchdog after it has lost the majority. `None` means not at all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ride_out: Option<Span>,
     /// How long a lost host gets to return if it is probably healthy: it still writes its heartbeat, or the others have
     /// only just regained their quorum.
     pub quorum_grace: Span,
-    /// How long a lost host with VMs gets to return if nothing shows that it is running, or that it is off. `None` if the
-    /// file does not say, which has the same effect as 0.
+    /// How long a lost host with VMs gets to return if nothing shows that it is running, or that it is off. `None` means
+    /// no time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_grace: Option<Span>,
-    /// Whether the members make NFS servers drop the locks of a fenced host. `None` if the file does not say, which has
-    /// the same effect as `false`.
+    /// Whether the members make NFS servers drop the locks of a fenced host. `None` means that they do not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release_nfs_locks: Option<bool>,
     /// Whether a host that only its BMC can fence is reported as unprotected.
@@ -51,6 +49,13 @@ pub struct FenceDaemon {
     pub hypervisor_timeout: Span,
     /// How long a fabric-fenced host that runs no services waits before it reboots itself. 0 means never.
     pub cut_off_timeout: Span,
+}
+
+impl FenceDaemon {
+    /// Most managed switches reboot within this time.
+    pub const SWITCH_REBOOT: Span = Span::seconds(300);
+    /// The time that the storage under a tie-breaker gets to fail over, when a controller loses power together with a host.
+    pub const STORAGE_FAILOVER: Span = Span::seconds(60);
 }
 
 /// Which hosts use their watchdogs.

@@ -207,7 +207,7 @@ pub(super) fn named<'k>(
         let names = known.keys().map(String::as_str);
         let help = findings.meant(name.value, names, "describe it with a <fencedevice> in <fencedevices>");
         let message = format!("there is no fence device {}: {consequence}", quoted(name.value));
-        findings.warning(name.at.clone(), message).help(help);
+        findings.mistake(name.at.clone(), message).help(help);
         None
     })
 }

@@ -24,6 +24,7 @@ mod anti_affinity;
 mod attribute;
 mod capacity;
 mod contradictions;
+mod defaults;
 mod depend;
 mod domains;
 mod element;
@@ -216,6 +217,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
     if network::is_fast(totem, cluster.totem) {
         cluster.fence_daemon.silent_grace = Some(belay_proto::Span::ZERO);
     }
+    defaults::complete(&mut cluster, &rm, findings);
     cluster.fence_daemon.survivor = survivor::read(fence_daemon, &cluster, findings);
     network::check_addresses(&cluster, &node_lists, findings);
     let groups = affinity_groups::AffinityGroups::of(&cluster);

@@ -53,6 +53,7 @@ fn cells(rule: &ElementSchema, row: &Attribute) -> [String; 4] {
     let default = match (rule.name, row.name) {
         _ if row.required => "required".to_owned(),
         ("action", "timeout") => format!("start `{start}`, stop `{stop}`, migrate none"),
+        ("rm", "libvirt_edits") => String::new(),
         _ => default(row).map(|default| format!("`{default}`")).unwrap_or_default(),
     };
     [format!("`{}`{}", row.name, if row.new { "+" } else { "" }), values, default, row.help.trim().to_owned()]

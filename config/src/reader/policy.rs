@@ -4,14 +4,14 @@ use super::fields::Model;
 use super::findings::{Findings, quoted};
 use super::values::Values;
 use super::xml::Xml;
-use super::{health, schema, tables};
+use super::{defaults, health, schema, tables};
 use crate::model::{FailoverDomain, Policy, Recovery};
 use belay_proto::Span;
 use std::collections::BTreeMap;
 
 /// The policy of a service, without `depend` and `depend_mode`, which need the names of all services.
 pub(super) fn read(mut values: Values<'_, '_, '_>, domains: &BTreeMap<String, FailoverDomain>) -> Policy {
-    let mut policy = Policy::default();
+    let mut policy = defaults::policy(&values);
     for row in tables::attributes(values.kind()) {
         match row.name {
             "domain" => policy.domain = domain(&mut values, domains),

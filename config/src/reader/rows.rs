@@ -20,8 +20,8 @@ use super::attribute::OldMeaning::{Integer, OffIfNo, Same};
 use super::attribute::{Attribute, Kind};
 use super::fields::{Model, Settings, rows};
 use crate::model::{
-    Affinity, Cluster, FailoverDomain, FenceDaemon, Node, PROFILES, Placement, Policy, Totem, Vm, WatchdogUse,
-    WitnessSettings,
+    Affinity, Cluster, FailoverDomain, FenceDaemon, GuestShutdown, Node, PROFILES, Placement, Policy, Totem, Vm,
+    WatchdogUse, WitnessSettings,
 };
 use belay_proto::Span;
 
@@ -163,11 +163,11 @@ rows! { FenceDaemon {
     /// How long a [lost host](reference/fencing.md#a-lost-host-gets-time-to-return) gets to rejoin if it has VMs and still writes its
     /// heartbeat, or if the others have only just regained quorum. The VMs of a host that is found to be off fail over at once.
     "quorum_grace" new: Duration => quorum_grace = Span::seconds(60);
-    /// How long any other lost host with VMs gets to rejoin, unless it is found to be off. `belay init` writes 10 s. Without
-    /// this setting, and with the `profile` `fast`, such a host is fenced at once.
+    /// How long any other lost host with VMs gets to rejoin, unless it is found to be off. The default is 10 s. With
+    /// the `profile` `fast`, such a host is fenced at once.
     "silent_grace" new inherited: Duration => silent_grace;
     /// Whether Belay [releases the NFS locks of a fenced host](how-to/nfs.md#nfs-locks-of-a-dead-host), so that its VMs need not
-    /// wait for the server's lease. `belay init` turns it on.
+    /// wait for the server's lease. It is on by default.
     "release_nfs_locks" new inherited: Switch(Same) => release_nfs_locks;
     /// Assumes that hosts which have not joined since the cluster formed are off, instead of fencing them. If such a host is in
     /// fact running a VM, that VM can [run twice](reference/split-brain.md).
@@ -182,11 +182,13 @@ rows! { FenceDaemon {
          with three hosts or a tie-breaker, or never",
     ) => watchdog;
     /// How long the watchdog may go unfed before it resets its host. A value below 5 s or above 60 s is replaced by that limit.
+    /// With a tie-breaker, the default is 10 s.
     /// Belay [raises the timeout](how-to/watchdog.md#the-watchdog-timeout) if corosync's timeouts require it.
     "watchdog_timeout" new inherited(has_fallback): Duration => watchdog_timeout = Span::seconds(5);
     /// For how long a host that has lost the majority [keeps feeding its watchdog](how-to/watchdog.md#ride-out-a-network-outage), so
-    /// that a switch can reboot. The others wait that much longer for the watchdog of a lost host. The maximum is 30 minutes,
-    /// and the default is not to wait.
+    /// that a switch can reboot. The others wait that much longer for the watchdog of a lost host. The maximum is 30 minutes.
+    /// If all hosts have a fence method, the default is 5 minutes with one corosync link, and 1 minute with two links and a
+    /// tie-breaker. Otherwise it is 0.
     "ride_out" new inherited(|it| has_fallback(it) || resets_after_tie(it)): Duration => ride_out;
     /// Whether Belay warns about hosts whose only fence device is their BMC. A BMC [loses power with its
     /// host](guide/how-belay-works.md#a-bmc-loses-power-with-its-host), and then cannot prove that the host is off. With `accept`, such a
@@ -243,13 +245,12 @@ rows! { Cluster {
     /// setting, Belay treats all VMs as new: it adopts those that are running, and starts the others unless they have
     /// `autostart="0"`.
     "disabled": Switch(Same);
-    /// What happens to [an edit of a VM](guide/vms.md#edit-a-vm) with `virsh`, virt-manager or Cockpit. `adopt`: it becomes
-    /// the cluster's next version of the definition. `ask`: an alarm asks you to adopt or revert it. `belay init` sets `adopt`.
-    "libvirt_edits" new inherited: Words(&["ask", "adopt"], "write adopt to let edits in libvirt take effect, or ask") => libvirt_edits;
+    /// Has no effect, because [an edit in libvirt](guide/vms.md#edit-a-vm) always takes effect. `ask` causes a warning.
+    "libvirt_edits" new inherited: Words(&["ask", "adopt"], "remove the attribute: it has no effect") => libvirt_edits;
     /// The default `migration_uri` for all VMs. `belay init` sets it to `qemu+tls://%s/system`.
     "migration_uri" new inherited: Text;
     /// The percentage of each host's memory, apart from huge pages, that is kept for the host itself and for QEMU's overhead.
-    /// `belay init` sets it to 5. Any value, even 0, also makes [huge pages](reference/placement-rules.md#huge-pages) a strict limit.
+    /// The default is 5.
     // It is not in `placement`, because scripts append that element to the file of `belay init`, and a second one is ignored.
     "reserve_percent" new inherited: Number(0, 90) => reserve_percent;
 } other fields {
@@ -344,13 +345,12 @@ rows! { Policy {
     /// The VM's position in the [start order](guide/placement.md#start-order) on its host. Lower numbers start
     /// first.
     "priority" new: COUNT => priority;
-    /// What happens when the guest powers itself off. `recover`: Belay recovers the VM as after a crash, which by default
-    /// restarts it. `stop`: it stays off until an administrator enables it, or starts it in libvirt.
-    // An unknown word is an error: falling back to the default would restart a VM that its user shut down.
+    /// What happens when the guest powers itself off. `stop`, the default: it stays off until an administrator enables it,
+    /// or starts it in libvirt. `restart`, or `recover`: Belay recovers the VM as after a crash.
     "guest_shutdown" new: Words(
-        &["recover", "stop"],
-        "write recover to restart a VM that its guest has powered off, or stop to leave it off",
-    ) => guest_shutdown;
+        &["stop", "restart", "recover"],
+        "write stop to leave a VM off that its guest has powered off, or restart to start it again",
+    ) => guest_shutdown = GuestShutdown::Stop;
     /// What happens to the VM when its host shuts down or reboots. It overrides `on_shutdown` of `placement`, and has the same
     /// values.
     "on_shutdown" new: ON_SHUTDOWN => on_shutdown;

@@ -66,7 +66,12 @@ impl<T: Setting> Setting for Option<T> {
 
 fn word(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Option<&'static str> {
     let written = value.value.trim().to_ascii_lowercase();
-    if let Some(word) = row.words().iter().find(|word| **word == written) {
+    let is_new = (row.name, written.as_str()) == ("guest_shutdown", "restart");
+    let is_known = !is_new || findings.in_force.has(FeatureGate::DefaultsAreSafe);
+    if let Some(word) = row.words().iter().find(|word| is_known && **word == written) {
+        if is_new {
+            findings.require_protocol(Protocol::V0_6);
+        }
         return Some(word);
     }
     let unknown = format!("{value} is not known");

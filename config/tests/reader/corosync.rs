@@ -270,3 +270,12 @@ fn the_order_of_the_hosts_matters_with_fence_scsi() {
     assert_eq!(losses(&model(NAMES_ONLY), old, &resolve), [""; 0]);
     assert!(losses(&model(&NAMES_ONLY.replace("<rm>", device)), old, &resolve).concat().contains("fence_scsi"));
 }
+
+#[test]
+fn a_longer_token_timeout_stays() {
+    let token_after = |totem| {
+        let edits = keeping(&model(NAMES_ONLY), &by_hand(totem, "10.78.0.1", "b"), &resolve);
+        model(&edit::apply(NAMES_ONLY, &edits).unwrap()).totem.token_ms
+    };
+    assert_eq!(["token: 10000", "token: 500", ""].map(token_after), [10_000, 1000, 1000]);
+}

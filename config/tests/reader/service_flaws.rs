@@ -242,7 +242,7 @@ proptest! {
             prop_assert_eq!(tree.flaw.is_some(), is_reported);
             prop_assert!(tree.flaw.is_some() || tree.claims().all(|claim| claims.insert(claim)));
         }
-        let (old, plain) = (read_for(Protocol::FIRST, "f", &text), read("f", &with_rm(vm)));
+        let (old, plain) = (read_for(Protocol::FIRST, "f", &text), read_for(Protocol::FIRST, "f", &with_rm(vm)));
         prop_assert!(old.diagnostics.iter().all(|finding| !finding.mistake));
         prop_assert_eq!((old.cluster, old.protocol), (plain.cluster, plain.protocol));
     }

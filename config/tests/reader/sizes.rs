@@ -55,9 +55,10 @@ fn settings_about_hangs_that_would_surprise_are_named() {
 }
 
 #[test]
-fn guest_shutdown_is_recover_or_stop() {
+fn guest_shutdown_is_stop_or_restart() {
     let read = |text: &str| model(&vm(text)).services[&ServiceName::vm("web").unwrap()].policy.guest_shutdown;
-    assert_eq!(read(""), GuestShutdown::Recover);
+    assert_eq!(read(""), GuestShutdown::Stop);
+    assert_eq!(read("guest_shutdown='restart'"), GuestShutdown::Recover);
     assert_eq!(read("guest_shutdown='recover'"), GuestShutdown::Recover);
     assert_eq!(read("guest_shutdown='Stop'"), GuestShutdown::Stop);
     assert_eq!(said(&vm("guest_shutdown='accept'")), ["error: guest_shutdown='accept' is not known"]);
@@ -67,7 +68,7 @@ fn guest_shutdown_is_recover_or_stop() {
 fn daemon_grace_is_a_duration_and_not_too_short() {
     let grace = |text: &str| with(&format!("<fence_daemon daemon_grace='{text}'/>"));
     assert_eq!(model(&grace("2m")).fence_daemon.daemon_grace, Span::seconds(120));
-    assert_eq!(model(&grace("")).fence_daemon, FenceDaemon::default());
+    assert_eq!(model(&grace("")).fence_daemon.daemon_grace, FenceDaemon::default().daemon_grace);
     assert_eq!(said(&grace("2m")), Vec::<String>::new());
     assert_eq!(
         found(&grace("0")),

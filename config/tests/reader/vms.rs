@@ -81,7 +81,7 @@ fn every_used_attribute_reaches_the_model() {
         priority: 0,
         depend: None,
         depend_mode: DependMode::Hard,
-        guest_shutdown: GuestShutdown::Recover,
+        guest_shutdown: GuestShutdown::Stop,
         on_shutdown: Some(OnShutdown::Return),
         memory_mib: None,
         vcpus: None,

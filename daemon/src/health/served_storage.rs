@@ -107,7 +107,7 @@ fn hooks(folders: &[PathBuf]) -> Vec<PathBuf> {
 }
 
 fn run(path: &Path, limit: Duration) -> Result<Finished, HookError> {
-    Hook::new(path, Naming::PatchSteps).run(limit, |hook| hook.output_max(programs::OUTPUT_MAX))
+    Hook::new(path).run(limit, |hook| hook.output_max(programs::OUTPUT_MAX))
 }
 
 /// The objection of a hook, if it has one.

@@ -70,6 +70,8 @@ impl Shell {
         let (Some(config), known) = (state.config().cloned(), state.corosync_file(me).cloned()) else { return };
         let (reports, folder) = (self.node_events.clone(), self.settings.state_dir.clone());
         let reports_keys = state.protocol().has(FeatureGate::HostsReportTheirKeys);
+        // Only systemd can start the program that makes them.
+        let may_get_keys = state.protocol().has(FeatureGate::DefaultsAreSafe) && self.is_service_of_a_host();
         spawn_blocking(move || {
             if renew && let Err(error) = run(&["systemctl", "restart", "--no-block", RENEWAL]) {
                 tracing::error!("the secrets of this host cannot be renewed: {error}");
@@ -84,6 +86,7 @@ impl Shell {
                 check_reachability(old, new, &config, me).and_then(|()| check_with_corosync(new, own, &folder))
             });
             file.migration_keys = reports_keys && migration_keys::usable();
+            file.wants_migration_keys = may_get_keys && migration_keys::wanted();
             // Report only a change. Sending fails only if the main loop has exited, here and below.
             if known.as_ref() != Some(&file) {
                 let _ = reports.send(Event::Report(EntryPayload::CorosyncFile(file)));
@@ -151,6 +154,7 @@ fn maintain(
         by_hand: by_hand.then(|| corosync::differences(config, &present)),
         trouble,
         migration_keys: false,
+        wants_migration_keys: false,
     }
 }
 

@@ -193,7 +193,8 @@ pub async fn run(settings: Settings) -> Result<()> {
         ResourceExecutor::spawn(settings.resources.clone(), host.identity.boot.clone(), report.clone(), probe.clone());
     let mark = Some(settings.state_dir.clone().into_os_string());
     let links = (settings.ring == RingKind::Corosync).then_some(corosync::links as fn(_) -> _);
-    let mut fence = FenceSettings { mark, links, ..FenceSettings::default() };
+    let ipmitool_wrapper = Some(settings.agent.with_file_name(belay_config::fence_call::IPMITOOL_WRAPPER));
+    let mut fence = FenceSettings { ipmitool_wrapper, mark, links, ..FenceSettings::default() };
     fence.driver.time_limit = settings.fence_timeout.into();
     let fencing = FenceExecutor::spawn(fence, report, Arc::new(probe));
     let (persisted, written) = mpsc::unbounded_channel();

@@ -75,6 +75,7 @@ pub(super) fn service(what: &EntryPayload) -> Option<&str> {
         EntryPayload::Outcome { service, .. } | EntryPayload::Observation { service, .. } => Some(service.as_str()),
         EntryPayload::FoundDefinition { vm, .. }
         | EntryPayload::Edited { vm, .. }
+        | EntryPayload::FileRead { vm, .. }
         | EntryPayload::StartedWith { vm, .. }
         | EntryPayload::SetAside { vm, .. }
         | EntryPayload::Choices { vm, .. }

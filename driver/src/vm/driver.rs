@@ -19,7 +19,7 @@ use crate::Moment;
 use belay_engine::work::{Assigned, Assignments};
 use belay_proto::agent::{AgentEvent, Answer, CallKind};
 use belay_proto::disk_lock::LockNews;
-use belay_proto::entry::{EntryPayload, Observation};
+use belay_proto::entry::{EntryPayload, GoneReason, Observation};
 use belay_proto::{OwnershipEpoch, ServiceName, ServiceState};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -184,7 +184,13 @@ impl VmDriver {
         changed
     }
 
-    fn notice(&mut self, now: Moment, uri: &str, what: NoticeKind) {
+    fn notice(&mut self, now: Moment, uri: &str, mut what: NoticeKind) {
+        // A guest that may only have wanted to reboot must not stay off.
+        if let NoticeKind::Event(AgentEvent::Gone { name, why: why @ GoneReason::GuestShutdown, .. }) = &mut what
+            && self.definitions.exits_at_reboot(name)
+        {
+            *why = GoneReason::Died;
+        }
         if let NoticeKind::Event(
             AgentEvent::Redefined { name } | AgentEvent::Started { name, .. } | AgentEvent::Gone { name, .. },
         ) = &what
@@ -256,8 +262,9 @@ impl VmDriver {
             Some(CallOwner::Job(service)) => {
                 match &reply {
                     Reply::Definition(Ok(text)) => {
-                        self.monitor.note_definition(&service, text);
-                        self.definitions.read_from_file(service.clone(), text);
+                        if self.definitions.read_from_file(service.clone(), text) {
+                            self.monitor.note_definition(&service, text);
+                        }
                         // The cluster ordered this start without having read the file, so it may not have known the
                         // UUID. If that UUID is running on another host under another name, fail the start to avoid a
                         // second copy.
@@ -459,9 +466,15 @@ impl VmDriver {
     }
 
     fn definition_answered(&mut self, uri: String, reply: Reply) {
-        match self.definitions.answered(reply.answer(), |vm| self.jobs.contains_key(vm)) {
+        match self.definitions.answered(reply, |vm| self.jobs.contains_key(vm)) {
             Next::Report(what) => self.out.push(VmAction::Report(what)),
             Next::Call(what) => self.call_about_definition(uri, what),
+            Next::ReadFile(vm, kind) => {
+                let id = self.calls.begin(CallOwner::Definitions { uri: uri.clone() });
+                let question = Request::Definition { name: vm.name().to_owned(), kind };
+                let within = self.settings.definition_within;
+                self.out.push(VmAction::Call(Call { id, uri, question, within, needs_quorum: false, work: None }));
+            }
             Next::Warn(service, text) => self.out.push(VmAction::Warn { service, text }),
             Next::Nothing => {}
         }

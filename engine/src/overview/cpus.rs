@@ -35,7 +35,7 @@ impl<'a> Overview<'a> {
         record: &'a ServiceRecord,
         policy: &'a Policy,
     ) -> PlacementRequest<'a> {
-        PlacementRequest { cpu: self.guest_cpu(name, record), ..record.placement_request(name, policy) }
+        PlacementRequest { cpu: self.guest_cpu(name, record), is_move: true, ..record.placement_request(name, policy) }
     }
 
     /// Why a running guest cannot migrate to the CPU of a host, as in `the CPU of node3 lacks avx2`.

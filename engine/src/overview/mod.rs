@@ -22,7 +22,9 @@ mod waiting;
 
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use crate::placement::{Candidate, Host, Input, Loads, Obstacle, PlacementRequest, Preference, best, preference};
+use crate::placement::{
+    Candidate, Host, Input, Loads, Obstacle, PlacementRequest, PoolLimits, Preference, best, preference,
+};
 use crate::reason::StartBlocker;
 use crate::state::context::Context;
 use crate::state::membership::Membership;
@@ -122,8 +124,13 @@ impl<'a> Overview<'a> {
 
     fn hosts_with(self, loads: &Loads) -> Option<Input> {
         let config = self.context.config()?;
-        let pools_are_limits = !config.placement.overcommit
-            && (self.context.reserve_percent().is_some() || self.context.predicts_failover);
+        let pool_limits = match self.context.reserve_percent() {
+            _ if config.placement.overcommit => PoolLimits::None,
+            _ if self.context.predicts_failover => PoolLimits::All,
+            _ if self.context.has(FeatureGate::DefaultsAreSafe) => PoolLimits::ExceptPagesForStarts,
+            Some(_) => PoolLimits::All,
+            None => PoolLimits::None,
+        };
         let host = |(id, node): (NodeId, &NodeRecord)| {
             let (memory_mib, cpus) = self.capacity(id);
             let memory_limit = if config.placement.overcommit { None } else { memory_mib };
@@ -145,7 +152,7 @@ impl<'a> Overview<'a> {
                     memory_limit,
                     vcpu_limit,
                     pools: node.facts.as_ref().and_then(|facts| facts.huge_pages),
-                    pools_are_limits,
+                    pool_limits,
                     cpu_is_pending: node.facts.as_ref().is_some_and(|facts| facts.cpu_is_pending),
                 },
             )
@@ -290,6 +297,7 @@ impl ServiceRecord {
             avoid: self.attempts.avoid,
             group_comes: false,
             cpu: None,
+            is_move: false,
         }
     }
 

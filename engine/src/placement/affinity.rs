@@ -55,7 +55,7 @@ impl Input {
         let host = self.host(node);
         host.memory_free().is_some_and(|free| memory > free)
             || host.vcpus_free().is_some_and(|free| vcpus > free)
-            || host.pool_obstacle(all().map(|service| service.size).fold(Size::default(), Size::plus)).is_some()
+            || host.pool_obstacle(all().map(|service| service.size).fold(Size::default(), Size::plus), true).is_some()
             || all().any(|service| {
                 !permits(&self.config, service.policy, node)
                     || self.lacks_unit(service.policy, node)

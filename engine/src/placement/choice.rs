@@ -267,7 +267,9 @@ impl Input {
         if host.load.exclusive > 0 && !mutant::is(Mutant::ExclusiveIgnored) {
             return Some(Obstacle::Exclusive);
         }
-        if let Some(obstacle) = self.broken_rule(wanted, node).or_else(|| host.pool_obstacle(wanted.size)) {
+        if let Some(obstacle) =
+            self.broken_rule(wanted, node).or_else(|| host.pool_obstacle(wanted.size, wanted.is_move))
+        {
             return Some(obstacle);
         }
         let (memory, vcpus) = (wanted.size.memory_mib, u64::from(wanted.size.vcpus));
@@ -330,6 +332,7 @@ mod tests {
             avoid: None,
             group_comes: false,
             cpu: None,
+            is_move: false,
         }
     }
 

@@ -76,8 +76,8 @@ pub struct Host {
     pub vcpu_limit: Option<u64>,
     /// Its huge pages; `None` if unknown.
     pub pools: Option<Pools>,
-    /// Whether a lack of room in one of its pools excludes the host. Otherwise it only lowers its rank (`pools.rs`).
-    pub pools_are_limits: bool,
+    /// Which of its pools exclude the host if they lack room.
+    pub pool_limits: super::PoolLimits,
     /// Whether its CPU may have changed, and it has not reported the new one yet.
     pub cpu_is_pending: bool,
 }
@@ -163,6 +163,8 @@ pub struct PlacementRequest<'a> {
     pub group_comes: bool,
     /// For a live migration, the CPU that the guest keeps. A start has none, because the guest boots with what it finds.
     pub cpu: Option<&'a Cpu>,
+    /// Whether the service is running, and is to move.
+    pub is_move: bool,
 }
 
 impl Input {

@@ -29,4 +29,5 @@ pub use domain::{Preference, Score, permits, preference};
 pub(crate) use input::CpuComparison;
 pub use input::{Host, HostLoad, Input, PlacementRequest};
 pub(crate) use loads::{Demand, Loads};
+pub use pools::PoolLimits;
 pub use rules::{RuleIndex, makes_group};

@@ -2,9 +2,8 @@
 //!
 //! A host with 128 GiB of which 96 GiB are huge pages has 32 GiB for other VMs, even while no VM uses the huge pages.
 //!
-//! Whether a full pool excludes a host or only lowers its rank depends on `reserve_percent`. A cluster that was set up
-//! without it may rely on what the pools would forbid: ordinary memory that is overcommitted, or a libvirt hook that
-//! allocates huge pages just before a start. Its VMs must not stay down after an upgrade.
+//! Too few huge pages exclude a host only as the target of a migration. For a start it is the last choice, because a
+//! libvirt hook may allocate the pages just in time, and a start that lacks them fails without harm.
 
 use super::choice::Obstacle;
 use super::input::Host;
@@ -39,7 +38,23 @@ impl Host {
     }
 
     /// Like `full_pool`, if that excludes the host.
-    pub(super) fn pool_obstacle(&self, size: Size) -> Option<Obstacle> {
-        if self.pools_are_limits { self.full_pool(size) } else { None }
+    pub(super) fn pool_obstacle(&self, size: Size, is_move: bool) -> Option<Obstacle> {
+        self.full_pool(size).filter(|obstacle| match self.pool_limits {
+            PoolLimits::None => false,
+            PoolLimits::ExceptPagesForStarts => is_move || !matches!(obstacle, Obstacle::HugePages { .. }),
+            PoolLimits::All => true,
+        })
     }
+}
+
+/// Which full pools exclude a host. The others only lower its rank.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PoolLimits {
+    /// The cluster overcommits its memory.
+    #[default]
+    None,
+    /// See the module's description.
+    ExceptPagesForStarts,
+    /// A forecast promises nothing that needs a hook.
+    All,
 }

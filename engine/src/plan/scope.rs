@@ -40,6 +40,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
         | EntryPayload::Request { request: Request::Service(_), .. }
         | EntryPayload::FoundDefinition { .. }
         | EntryPayload::Edited { .. }
+        | EntryPayload::FileRead { .. }
         | EntryPayload::StartedWith { .. }
         | EntryPayload::SetAside { .. }
         | EntryPayload::Choices { .. }

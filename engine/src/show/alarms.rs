@@ -179,6 +179,9 @@ fn copy_alarm(context: &Context, name: &ServiceName, record: &ServiceRecord, nod
         _ if name.is_resource_group() => {
             there(AlarmKind::ServiceHasCopy, format!("has active resources on {host_name}, where it should not run"))
         }
+        (ExtraCopy::AskingOwner, _) if record.frozen => {
+            twice("; only that host can tell whether it is running on both, and Belay fences no host for a frozen VM")
+        }
         (ExtraCopy::AskingOwner, _) => twice("; Belay is checking whether it is running on both"),
         (ExtraCopy::BeingStopped, _) => {
             twice(&format!("; it is running on both, so Belay is killing the copy on {host_name}"))

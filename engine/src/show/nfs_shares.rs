@@ -52,7 +52,7 @@ fn describe(wait: LeaseWait<'_>) -> String {
             "it is mounted with {option}. Mount it with NFS 4.1 or later and sec=sys, over TCP without TLS or a tunnel, \
              or use nfs-expire"
         ),
-        LeaseWait::TurnedOff => "<fence_daemon> does not have release_nfs_locks=\"1\". Add that with: belay config edit".to_owned(),
+        LeaseWait::TurnedOff => "release_nfs_locks is off. Turn it on in <fence_daemon> with: belay config edit".to_owned(),
         LeaseWait::Nameless(name) => {
             format!("the hostname '{name}' is not unique. Give the host a name of its own, and reboot it")
         }

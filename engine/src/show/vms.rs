@@ -3,11 +3,10 @@
 use crate::life::Phase;
 use crate::overview::Overview;
 use crate::state::context::Context;
-use crate::state::definitions::{Definitions, in_cluster};
+use crate::state::definitions::Definitions;
 use crate::state::local_state::{AllLocalState, why_not_replicated};
 use crate::state::services::guest_pause::GuestPause;
 use crate::state::services::record::ServiceRecord;
-use belay_config::model::LibvirtEdits;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::migration::Unmigratable;
 use belay_proto::text::{clean, command, word};
@@ -65,7 +64,7 @@ pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_
     let found = definitions.iter().flat_map(|(vm, record)| record.undecided().map(move |found| (vm, record, found)));
     found.filter_map(move |(vm, record, (id, found))| {
         let (host_name, name) = (overview.context.node_name(id), word(vm.name()));
-        let in_file = in_cluster(overview.context.cluster()?.services.get(vm)?).is_none();
+        let in_file = !definitions.keeps(vm, overview.context.cluster()?.services.get(vm)?);
         let is_there = overview.membership.is_present(id) && record.found.get(&id) == Some(found);
         let alarm = if record.text.is_none() && !in_file {
             is_there.then(|| {
@@ -81,15 +80,9 @@ pub(super) fn definition_alarms(definitions: &Definitions, overview: Overview<'_
             } else {
                 format!("{vm} starts without a change that was made in libvirt on {host_name}")
             };
-            let setting = match overview.context.libvirt_edits() {
-                Some(LibvirtEdits::Ask) if !in_file => {
-                    ". With libvirt_edits=\"adopt\" in <rm>, edits take effect at once"
-                }
-                _ => "",
-            };
             AlarmKind::DefinitionDiffers.alarm(format!(
                 "{what}: {differences}. Run belay vm diff {name} to see the change, then belay vm adopt {name} to keep \
-                 it, or belay vm revert {name} to discard it{setting}"
+                 it, or belay vm revert {name} to discard it"
             ))
         };
         Some(alarm.on([host_name]).of([vm]))

@@ -120,6 +120,7 @@ impl State {
             check(&config, vm, text).map_err(|(_, reason)| format!("{vm}: {reason}"))?;
         }
         self.configure(text, config);
+        self.note_request();
         Ok(version)
     }
 

@@ -58,6 +58,7 @@ impl KeyRotation {
         let shared = Renewal {
             round: last.map_or(0, |last| last.shared.round).saturating_add(1),
             with_key: encrypts && files.iter().all(|file| file.by_hand.is_none()),
+            is_automatic: false,
             reached: RenewalStep::Asked,
             hosts: nodes.iter().map(|node| (*node, Progress::default())).collect(),
         };
@@ -88,6 +89,10 @@ impl KeyRotation {
 
     /// Why the rotation did not finish, and what to do.
     pub(crate) fn failure(&self, corosync: &Corosync, overview: Overview<'_>) -> Option<String> {
+        // An automatic one withdraws no secret, and migrations are tunnelled without it. `belay doctor` names the hosts.
+        if self.shared.is_automatic {
+            return None;
+        }
         self.error(corosync, overview).map(|trouble| {
             format!(
                 "the renewal of secrets did not finish, so old ones may still count ({trouble}); run again: belay renew"
@@ -167,7 +172,9 @@ impl State {
         if self.rotation_is_running()
             && let Some(running) = self.key_rotation()
         {
-            return if running.has_the_configured_hosts(&self.context) {
+            return if running.shared.is_automatic {
+                self.answer(id, Code::Again, "the hosts are making their first certificates for migrations")
+            } else if running.has_the_configured_hosts(&self.context) {
                 self.answer(id, Code::Success, "")
             } else {
                 self.answer(id, Code::Again, "a renewal with other hosts has not ended yet")
@@ -182,9 +189,30 @@ impl State {
         self.answer(id, Code::Success, "");
     }
 
+    /// Has the hosts make certificates for QEMU if one of them has none, as in a cluster that was set up by hand.
+    ///
+    /// If that fails, it is repeated at a later report of a host. An unfinished rotation of an administrator is left to them.
+    pub(super) fn provide_migration_keys(&mut self) {
+        let last = self.key_rotation();
+        let is_due =
+            last.is_none_or(|last| last.finished || last.shared.is_automatic && last.is_late(self.context.time));
+        let is_wanted = self.corosync.files().any(|(_, file)| file.wants_migration_keys);
+        // A host reports its new certificates a moment after the end of the rotation that has made them.
+        let has_just_ended =
+            last.is_some_and(|last| last.has_the_configured_hosts(&self.context) && !last.is_late(self.context.time));
+        if !is_wanted || !is_due || has_just_ended {
+            return;
+        }
+        if let Ok(mut rotation) = KeyRotation::begin(last, &self.corosync, self.overview()) {
+            (rotation.shared.is_automatic, rotation.shared.with_key) = (true, false);
+            self.key_rotation = Some(rotation);
+            self.review_corosync();
+        }
+    }
+
     /// Applies a host's report that it has completed a step, or has failed.
     pub(super) fn note_rotation_progress(&mut self, id: &RequestId, from: NodeId, round: u64, progress: &Progress) {
-        let had_failed = self.rotation_failure().is_some();
+        let had_failed = self.renewal().trouble.is_some();
         let Some(last) = self.key_rotation.as_mut().filter(|last| last.awaits(from, round)) else {
             return self.answer(id, Code::Invalid, "this host takes part in no such renewal");
         };
@@ -202,8 +230,13 @@ impl State {
         let is_due = self.key_rotation().is_some_and(|last| last.can_finish(&self.corosync, self.overview()));
         if is_due && let Some(last) = &mut self.key_rotation {
             last.finished = true;
-            self.context.witnesses.outdate_key();
-            self.context.note(event(EventName::SecretsRenewed, "all hosts have new secrets"), None);
+            let text = if last.shared.is_automatic {
+                "the hosts have made certificates to encrypt migrations"
+            } else {
+                self.context.witnesses.outdate_key();
+                "all hosts have new secrets"
+            };
+            self.context.note(event(EventName::SecretsRenewed, text), None);
         }
     }
 }

@@ -220,6 +220,8 @@ pub struct AssignedDefinition {
     /// Whether the definition is kept in a file instead of in the cluster state, in which case that file is
     /// authoritative.
     pub in_file: bool,
+    /// If edits are adopted, where the file is that `cluster.conf` names for the VM.
+    pub file: Option<AssignedFile>,
     /// The VM's disks as they were last; none before protocol 4.
     pub disks: Option<KnownDisks>,
     /// The disk claims of a VM that this host owns; none before protocol 13.
@@ -251,6 +253,15 @@ pub struct AssignedDefinition {
     pub choices: Option<belay_proto::definition::Choices>,
     /// The VM's name before a rename, which libvirt may still use.
     pub former_name: Option<ServiceName>,
+}
+
+/// The file of a VM's definition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AssignedFile {
+    /// The settings with which to read it. `None` for a file of libvirt's own, which each edit and each start rewrites.
+    pub source: Option<Box<belay_config::model::ServiceKind>>,
+    /// Its text as the cluster has stored it. `None` until the VM is edited in libvirt.
+    pub text: Option<DefinitionText>,
 }
 
 /// What the cluster knows of a running VM's ability to migrate. Its host reports what is missing or has changed.

@@ -1,6 +1,6 @@
 //! What a host must know of the definition and the local state of a VM.
 
-use super::{AssignedDefinition, AssignedLocalState, AssignedMobility};
+use super::{AssignedDefinition, AssignedFile, AssignedLocalState, AssignedMobility};
 use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::state::State;
@@ -36,7 +36,15 @@ pub(super) fn assigned_definition(
         }
         _ => Vec::new(),
     };
+    let is_in_libvirt = vm.definition.is_in_libvirt(name.name());
+    let kind = &configured?.kind;
+    let file = (in_cluster(configured?).is_none() && context.has(FeatureGate::DefaultsAreSafe)).then(|| AssignedFile {
+        source: (!vm.definition.is_written_by_libvirt(name.name())).then(|| Box::new(kind.clone())),
+        text: definitions.file(name).cloned(),
+    });
     let own = AssignedDefinition {
+        adopts_edits: file.is_some(),
+        file,
         has_rested,
         undecided,
         is_last_host,
@@ -58,16 +66,16 @@ pub(super) fn assigned_definition(
         choices: sets_aside.then(|| record.map(|record| record.choices.clone()).unwrap_or_default()),
         ..AssignedDefinition::default()
     };
-    if in_cluster(configured?).is_none() {
+    if !definitions.keeps(name, configured?) {
         // The definition is in a file. libvirt keeps a copy of it only on the host where the VM last ran. The exception
         // is a file in libvirt's own directory, which stays defined on all hosts and already contains every change.
         service.host_history.ran_on?;
-        if vm.definition.is_in_libvirt(name.name()) {
+        if is_in_libvirt {
             return Some(AssignedDefinition {
                 in_file: true,
                 define: true,
                 lists_are_old: false,
-                sets_aside: false,
+                sets_aside: own.adopts_edits && is_last_host,
                 ..own
             });
         }
@@ -87,20 +95,20 @@ pub(super) fn assigned_definition(
         takes_started_with: context.has(FeatureGate::EditsTakeEffect) && definitions.disks(name).is_empty(),
         text: record.and_then(|record| record.text.clone()),
         started_with: service.started_with.clone(),
-        define: vm.define || define || shares_tpm,
+        define: vm.define || define || shares_tpm || is_in_libvirt,
         ended_here: sets_aside && had_it && is_last_host && service.phase.owner().is_none(),
         former_name: record.and_then(|record| record.former_name.clone()),
         ..own
     })
 }
 
-/// The definition with which a VM starts. `None` if the service is not a VM, or if `cluster.conf` names a file for it.
+/// The definition with which a VM starts. `None` if the service is not a VM, or if it starts from a file.
 pub(super) fn definition_for_start(
     definitions: &Definitions,
     name: &ServiceName,
     configured: &Service,
 ) -> Option<DefinitionText> {
-    in_cluster(configured).and_then(|_| definitions.text(name)).cloned()
+    if definitions.keeps(name, configured) { definitions.text(name).cloned() } else { None }
 }
 
 /// The local state for the host that runs a VM or ran it last. `None` for all other hosts.
@@ -134,5 +142,17 @@ pub(super) fn local_state_for_work(
     let older = local_state.older_of(name);
     let claims = context.has(FeatureGate::DisksAreClaimed).then(|| record.claims.clone());
     let witness = context.cluster().and_then(|config| config.witness_device()).map(str::to_owned);
-    LocalState { ran_here, resumes, ran_on, disks, claims, witness, carried, older, ..LocalState::default() }
+    let has_rested = record.host_history.has_rested;
+    LocalState {
+        ran_here,
+        has_rested,
+        resumes,
+        ran_on,
+        disks,
+        claims,
+        witness,
+        carried,
+        older,
+        ..LocalState::default()
+    }
 }

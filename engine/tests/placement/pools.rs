@@ -36,12 +36,13 @@ fn start(storm: &mut Storm, name: &str) -> Result<u32, String> {
 }
 
 #[test]
-fn a_vm_with_huge_pages_needs_a_pool_with_room_for_it() {
+fn a_vm_with_huge_pages_migrates_only_to_a_pool_with_room_and_starts_elsewhere_as_the_last_resort() {
     let mut storm =
         cluster(Protocol::NEWEST, "reserve_percent='0'", &[("huge1", 5000), ("huge2", 4000), ("huge3", 3500)]);
     assert_eq!((start(&mut storm, "huge1"), start(&mut storm, "huge2")), (Ok(1), Ok(2)));
-    let reason = start(&mut storm, "huge3").unwrap_err();
-    assert!(reason.contains("node1 has 3000 of 3500 MiB free in huge pages of 2 MiB, node2 has 0 of 3500"), "{reason}");
+    let reason = storm.answer(ServiceRequest::Migrate { service: vm("huge2"), target: NodeId(1) }).reason;
+    assert!(reason.contains("3000 of 4000 MiB free in huge pages of 2 MiB"), "{reason}");
+    assert_eq!(start(&mut storm, "huge3"), Ok(3), "a hook may allocate them");
 }
 
 #[test]
@@ -61,11 +62,10 @@ fn the_reserve_comes_out_of_ordinary_memory_only() {
 }
 
 #[test]
-fn without_a_reserve_the_pools_rank_the_hosts_and_each_vm_that_fitted_before_the_upgrade_still_starts() {
-    let vms = [("a", 7000), ("huge", 9000), ("b", 10_000)];
-    for (protocol, hosts) in [(Protocol::V0_3, [1, 2, 3]), (Protocol::NEWEST, [3, 1, 2])] {
-        let mut storm = cluster(protocol, "", &vms);
-        assert_eq!(vms.map(|(name, _)| start(&mut storm, name)), hosts.map(Ok), "protocol {protocol}");
+fn a_cluster_gets_the_default_reserve_with_its_protocol() {
+    for (protocol, fits) in [(Protocol::V0_5, true), (Protocol::NEWEST, false)] {
+        let mut storm = cluster(protocol, "", &[("a", 9501)]);
+        assert_eq!(start(&mut storm, "a").is_ok(), fits, "protocol {protocol}");
     }
 }
 

@@ -39,6 +39,7 @@ impl Files {
             by_hand: self.by_hand.then(|| vec!["it is old".to_owned()]),
             trouble: None,
             migration_keys: false,
+            wants_migration_keys: false,
         };
         if self.cluster.state.corosync_file(id) != Some(&file) {
             self.cluster.apply(id, EntryPayload::CorosyncFile(file));

@@ -317,7 +317,9 @@ fn lifecycle(event: u32, detail: u32) -> Option<Change> {
         }
         virt_sys::VIR_DOMAIN_EVENT_RESUMED => Some(Change::Resumed),
         virt_sys::VIR_DOMAIN_EVENT_SHUTDOWN => {
-            Some(Change::ShuttingDown { by_guest: detail != virt_sys::VIR_DOMAIN_EVENT_SHUTDOWN_HOST })
+            /// `VIR_DOMAIN_EVENT_SHUTDOWN_GUEST_RESET` of libvirt 12.9: the guest wanted to reboot.
+            const RESET: u32 = 3;
+            Some(Change::ShuttingDown { by_guest: !matches!(detail, virt_sys::VIR_DOMAIN_EVENT_SHUTDOWN_HOST | RESET) })
         }
         virt_sys::VIR_DOMAIN_EVENT_STOPPED => Some(Change::Stopped {
             why: match detail {

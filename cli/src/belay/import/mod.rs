@@ -11,7 +11,7 @@ mod locations;
 mod losses;
 mod not_imported;
 mod operations;
-mod pacemaker;
+pub(crate) mod pacemaker;
 mod policy;
 mod relations;
 mod resources;

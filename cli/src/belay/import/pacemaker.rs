@@ -25,15 +25,15 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 const NO_CIB: &str = "it is not the output of cibadmin --query";
 
 /// The new file, and its [`Losses`].
-pub(super) struct Imported {
-    pub(super) conf: String,
+pub(crate) struct Imported {
+    pub(crate) conf: String,
     pub(super) notes: Vec<String>,
     pub(super) resources: Vec<String>,
     pub(super) steps: Vec<String>,
     pub(super) held: Vec<String>,
 }
 
-pub(super) fn import(text: &str) -> Result<Imported, String> {
+pub(crate) fn import(text: &str) -> Result<Imported, String> {
     let document = belay_config::parse_xml(text).map_err(|error| format!("{NO_CIB}: {error}"))?;
     let configuration = document.descendants().find(|element| element.has_tag_name("configuration"));
     let index = Index::of(configuration.ok_or(NO_CIB)?);

@@ -8,15 +8,13 @@ use crate::shared::paths::path_from;
 use belay_config::model::Notifications;
 use belay_proto::ServiceName;
 use belay_system::program::{Hook, HookError, Listing, Naming, Program, list_hooks};
-use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::fs;
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
+use tempfile::NamedTempFile;
 
 /// The environment variable that overrides the directory of the notification hooks.
 const HOOKS_VARIABLE: &str = "BELAY_HOOKS";
@@ -73,11 +71,10 @@ impl Channel {
                 run(Program::new(program, LIMIT).args(["-i", "-t"]), &mail(addresses, message))
             }
             Self::Webhook(url, settings) => {
-                let (_open, body) = in_memory(&webhook::body(message, settings))
+                // All users can read the arguments of a process, so curl gets a configuration on standard input.
+                let (_file, body) = body_option(&webhook::body(message, settings))
                     .map_err(|error| format!("cannot hand the message to curl: {error}"))?;
-                // All users can read the arguments of a process, so curl gets the URL and the headers as a
-                // configuration on standard input. A line there is limited to 100 KB, so the body is passed as a file.
-                let input = format!("{}data-binary = \"@{}\"\n", webhook::curl_options(url, settings), body.display());
+                let input = webhook::curl_options(url, settings) + &body;
                 // Without `--globoff`, curl treats brackets in the URL as a pattern, and prints the secret URL if that
                 // is invalid. `Expect:` removes a header that curl adds to large requests, and that some servers
                 // refuse. `--fail` alone would treat a redirect as success, so `--max-redirs 0` makes it an error.
@@ -87,7 +84,7 @@ impl Channel {
                 run(Program::new(program, LIMIT).args(options.split_whitespace()), &input)
             }
             Self::Hook(path) => {
-                let ended = Hook::new(path, Naming::Hooks).run(LIMIT, |hook| {
+                let ended = Hook::new(path).run(LIMIT, |hook| {
                     with_variables(hook, message).input(json!(message).to_string()).inherit_output()
                 });
                 // Report only the cause, because the caller adds the name of the channel.
@@ -114,15 +111,21 @@ fn with_variables(hook: Program, message: &Notification) -> Program {
     hook.env("BELAY_SERVICES", fitting(&services).join(" "))
 }
 
-/// Creates an in-memory file with this text. Returns it with the path by which this user's programs can read it while
-/// it is open.
+/// The line of curl's configuration that has the body, and the file that it names if the body is too long for it.
 ///
-/// It uses no disk space, because the notification may be about a full disk.
-fn in_memory(text: &str) -> io::Result<(fs::File, PathBuf)> {
-    let mut file = fs::File::from(memfd_create("message", MFdFlags::MFD_CLOEXEC)?);
-    file.write_all(text.as_bytes())?;
-    let path = fs::canonicalize("/proc/self/fd")?.join(file.as_raw_fd().to_string());
-    Ok((file, path))
+/// A file is the exception, because the notification may be about a full disk. It is a real one, because AppArmor may not
+/// let curl open the descriptors of another process.
+fn body_option(body: &str) -> io::Result<(Option<NamedTempFile>, String)> {
+    /// A line may have 100 KB.
+    const LINE_BYTES: usize = 90_000;
+    let escaped = body.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r");
+    if escaped.len() <= LINE_BYTES {
+        return Ok((None, format!("data-raw = \"{escaped}\"\n")));
+    }
+    let mut file = NamedTempFile::new_in("/tmp")?;
+    file.write_all(body.as_bytes())?;
+    let line = format!("data-binary = \"@{}\"\n", file.path().display());
+    Ok((Some(file), line))
 }
 
 /// The leading names that fit into an environment variable. Linux refuses to start a program with a variable of more

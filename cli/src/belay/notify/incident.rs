@@ -87,7 +87,7 @@ pub(super) fn is_trouble(event: &HistoryEvent) -> bool {
     let while_it_runs =
         [Troubled, ResourcesNotChanged, RunsInPart, DefinitionDiffers, StateCannotFollow, SnapshotsRefused];
     let failed_operations = [StartFailed, DiskLocked, UndoFailed, StopFailed, MigrationFailed, MigrationCancelled];
-    let others = [CopyFound, RunsTwice, MovedAway, DependencyGone, MakesRoom];
+    let others = [PoweredOff, CopyFound, RunsTwice, MovedAway, DependencyGone, MakesRoom];
     let lists: [&[EventName]; 4] = [&failures, &while_it_runs, &failed_operations, &others];
     event.name.is_some_and(|name| lists.iter().any(|list| list.contains(&name)))
 }

@@ -297,7 +297,7 @@ fn action(service: &ServiceStatus) -> Option<String> {
         _ if service.serving().is_fault() || !service.copies.is_empty() => None,
         (ServiceState::Disabled, _) => {
             let typed = word(name.as_str());
-            Some(format!("{name} stays off: find the cause (belay why {typed}), then run: belay enable {typed}"))
+            Some(format!("{name} stays off (see belay why {typed}). To start it, run: belay enable {typed}"))
         }
         (_, Some(reason)) => Some(format!("{name} is not running: {reason}")),
         _ => None,

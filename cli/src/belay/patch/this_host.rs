@@ -121,13 +121,13 @@ fn carry_out(
             return Err(format!("{} is not executable; correct that with chmod +x", path.display()));
         }
         for (_, path) in listing.programs.iter().filter(|(name, _)| is_for_a_step(name)) {
-            Hook::new(path, Naming::PatchSteps).check().map_err(|error| error.to_string())?;
+            Hook::new(path).check().map_err(|error| error.to_string())?;
         }
     }
     let mut programs = to_attempt(listing);
     programs.retain(|name, _| is_for(name, task));
     let mut results = programs.iter().map(|(name, path)| {
-        let hook = Hook::new(path, Naming::PatchSteps);
+        let hook = Hook::new(path);
         if task == PatchTask::Update {
             hook.check().map_err(|error| error.to_string())?;
             return update(name, path, environment);

@@ -65,7 +65,10 @@ fn order_alarms_as_0_2(status: &mut Status) {
     use AlarmKind::*;
     let is_local = |alarm: &Alarm| status.members.iter().any(|host| host.local && alarm.hosts.contains(&host.name));
     status.alarm_details.sort_by_key(|alarm| match alarm.kind() {
-        Some(StoreTooNew | RingSilent | SecondHostAwaited | HostHasFirstRelease | HostLostState | TooFewDaemons) => 0,
+        Some(
+            StoreTooNew | RingSilent | SecondHostAwaited | StateIsOutdated | HostHasFirstRelease | HostLostState
+            | TooFewDaemons,
+        ) => 0,
         // These two can also be about another host.
         Some(HostLeftOut | StoreNotWritable) if alarm.hosts.is_empty() || is_local(alarm) => 0,
         Some(ConfigEdited | ConfigRefused | ConfigNotWritten) => 1,

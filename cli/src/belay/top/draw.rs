@@ -25,13 +25,13 @@ use std::collections::BTreeSet;
 const WIDE: u16 = 110;
 const SPACING: u16 = 2;
 const KEYS: [&str; 2] = [
-    " Enter why  e enable  d disable  s stop  r restart  m migrate  z (un)freeze",
+    " Enter why  e enable  d disable  r restart  m migrate  z (un)freeze",
     " ↑↓ move  / filter  o order  h why a host  M maintenance of a host  q quit",
 ];
 /// The first line of the key help while a resource group is selected, which relocates instead of migrating.
-const KEYS_OF_SERVICE: &str = " Enter why  e enable  d disable  s stop  r restart  m relocate  z (un)freeze";
+const KEYS_OF_SERVICE: &str = " Enter why  e enable  d disable  r restart  m relocate  z (un)freeze";
 /// The first line of the key help while a resource group with stopped resources is selected.
-const KEYS_OF_PARTIAL: &str = " c convalesce  Enter why  d disable  s stop  r restart  m relocate  z (un)freeze";
+const KEYS_OF_PARTIAL: &str = " c convalesce  Enter why  d disable  r restart  m relocate  z (un)freeze";
 /// The most alarms that are shown.
 const ALARMS: usize = 3;
 /// The most lines of the first alarm.

@@ -253,8 +253,7 @@ impl View {
         match key {
             KeyCode::Enter => self.show(command("why"), None),
             KeyCode::Char('e') => self.confirm(command("enable")),
-            KeyCode::Char('d') => self.confirm(command("disable")),
-            KeyCode::Char('s') => self.confirm(command("stop")),
+            KeyCode::Char('d' | 's') => self.confirm(command("disable")),
             KeyCode::Char('r') => self.confirm(command("restart")),
             KeyCode::Char('c') if service.partial => self.confirm(command("convalesce")),
             KeyCode::Char('z') => Effect::Run(command(if service.frozen { "unfreeze" } else { "freeze" })),

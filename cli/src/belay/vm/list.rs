@@ -20,13 +20,21 @@ struct Vm<'a> {
     status: &'a ServiceStatus,
     memory_mib: Option<u64>,
     vcpus: Option<u32>,
+    restart_pending: bool,
     settings: Option<Settings>,
 }
 
 impl<'a> Vm<'a> {
     fn new(status: &'a ServiceStatus, state: Option<&State>) -> Self {
         let (memory_mib, vcpus) = state.map(|state| state.size(&status.name)).unwrap_or_default();
-        Self { status, memory_mib, vcpus, settings: state.and_then(|state| settings::of(state, &status.name)) }
+        let restart_pending = state.is_some_and(|state| state.runs_with_older_definition(&status.name));
+        Self {
+            status,
+            memory_mib,
+            vcpus,
+            restart_pending,
+            settings: state.and_then(|state| settings::of(state, &status.name)),
+        }
     }
 }
 
@@ -82,7 +90,13 @@ fn table(state: Option<&State>, vms: &[&ServiceStatus], status: &Status, console
         let [memory, cpus, priority, domain] = vm.map_or_else(|| HEADINGS.map(str::to_owned), |vm| cells(state, vm));
         format!("{memory:>9}  {cpus:>4}  {priority:>8}  {domain:width$}  ")
     };
-    tables::services_with(vms, status, false, Some(&columns), console)
+    let is_edited = |vm: &&&ServiceStatus| state.is_some_and(|state| state.runs_with_older_definition(&vm.name));
+    let edited = Vec::from_iter(vms.iter().filter(is_edited).map(|vm| clean(vm.name.name())));
+    let mut table = tables::services_with(vms, status, false, Some(&columns), console);
+    if !edited.is_empty() {
+        table += &format!("\nEdited while running, with changes that wait for belay restart: {}\n", edited.join(", "));
+    }
+    table
 }
 
 fn cells(state: &State, vm: &ServiceName) -> [String; 4] {

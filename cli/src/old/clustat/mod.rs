@@ -7,7 +7,7 @@
 //! * It escapes attribute values in XML.
 //! * `-s` treats a migrating service as running, because the original showed it as started.
 //! * A lock on the services is shown as a line below the quorum, or as an XML element.
-//! * A VM whose guest is paused has the flag `S`. Its state is "started", as in the original.
+//! * A VM whose guest is paused has the flag `S`, and one with another fault `F`. Its state is "started", as in the original.
 //! * For a stale status, the first line has the time of that status, and the XML has an element with its age.
 
 mod options;

@@ -112,8 +112,13 @@ fn shows_last_owner(state: ServiceState) -> bool {
     matches!(state, Stopped | Disabled | Recoverable | Failed)
 }
 
+/// Whether the service is unavailable although its state says "started", for another reason than a pause.
+fn has_fault(service: &ServiceStatus) -> bool {
+    service.serving().is_fault() && !service.paused
+}
+
 fn flag_letters(service: &ServiceStatus) -> String {
-    let letters = [(service.frozen, 'Z'), (service.partial, 'P'), (service.paused, 'S')];
+    let letters = [(service.frozen, 'Z'), (service.partial, 'P'), (service.paused, 'S'), (has_fault(service), 'F')];
     letters.iter().filter(|(set, _)| *set).map(|(_, letter)| letter).collect()
 }
 
@@ -140,7 +145,12 @@ fn cell(text: &str, width: usize) -> String {
 
 /// A service's flags as a number and as words.
 pub(super) fn flags(service: &ServiceStatus, separator: &str) -> (u8, String) {
-    let all = [(service.frozen, 1, "frozen"), (service.partial, 2, "partial"), (service.paused, 4, "suspended")];
+    let all = [
+        (service.frozen, 1, "frozen"),
+        (service.partial, 2, "partial"),
+        (service.paused, 4, "suspended"),
+        (has_fault(service), 8, "faulty"),
+    ];
     let set = all.into_iter().filter(|(set, ..)| *set);
     let number = set.clone().map(|(_, bit, _)| bit).sum();
     (number, set.map(|(.., word)| word).collect::<Vec<_>>().join(separator))

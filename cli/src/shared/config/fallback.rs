@@ -15,13 +15,6 @@ use belay_proto::Span;
 /// a restart of `belayd` that takes as long as the default `daemon_grace`.
 const TIMEOUT: Span = Span::seconds(30);
 
-/// Most managed switches reboot within this time.
-const SWITCH_REBOOT: Span = Span::seconds(300);
-/// The time that the storage under a tie-breaker gets to fail over, when a controller loses power together with a host.
-const STORAGE_FAILOVER: Span = Span::seconds(60);
-/// The `silent_grace` of a new cluster. A cable is plugged in again within this time.
-pub(crate) const SILENT_GRACE: Span = Span::seconds(10);
-
 /// The watchdog timeout to configure. The current one is kept if the administrator has set it, if the failover of some
 /// host already relies on the watchdog, or with a tie-breaker, which has its own default.
 fn timeout(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
@@ -30,32 +23,34 @@ fn timeout(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
     (!is_in_use && !is_set && !has_tie_breaker).then_some(TIMEOUT)
 }
 
-/// The ride-out time that suits a cluster with watchdogs.
+/// The ride-out time to configure, if this host knows better than the default.
 ///
-/// With fence devices it delays a failover only if they fail, so it can be long enough for the only switch to reboot. That
-/// gains nothing with the DLM, which does not accept a host that rejoins without a reboot.
-pub(crate) fn recommended_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
-    if cluster.nodes.values().all(|node| !node.methods.is_empty()) && !cluster.has_two_links() && !uses_dlm() {
-        Some(SWITCH_REBOOT)
-    } else {
-        has_tie_breaker.then_some(STORAGE_FAILOVER)
+/// Waiting for a switch gains nothing with the DLM, which does not accept a host that rejoins without a reboot. The storage
+/// under a tie-breaker gets its time even if that delays every failover.
+fn new_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
+    let had_tie_breaker = cluster.tie_breaker().is_some();
+    let is_repeated = cluster.fence_daemon.watchdog == WatchdogUse::Fallback && has_tie_breaker == had_tie_breaker;
+    if is_repeated || is_ride_out_set(cluster) {
+        return None;
     }
+    let default = cluster.default_ride_out(has_tie_breaker);
+    let for_storage = if has_tie_breaker { FenceDaemon::STORAGE_FAILOVER } else { Span::ZERO };
+    let suitable = if uses_dlm() { for_storage } else { default.unwrap_or(for_storage) };
+    (suitable != default.unwrap_or_default()).then_some(suitable)
 }
 
-/// The ride-out time to configure. A command that is only repeated, as by the Ansible role after an upgrade, adds none.
-fn new_ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Option<Span> {
-    let is_repeated =
-        cluster.fence_daemon.watchdog == WatchdogUse::Fallback && has_tie_breaker == cluster.tie_breaker().is_some();
-    if is_repeated || cluster.fence_daemon.ride_out.is_some() {
-        None
-    } else {
-        recommended_ride_out(cluster, has_tie_breaker)
-    }
+fn is_ride_out_set(cluster: &Cluster) -> bool {
+    cluster.fence_daemon.ride_out != cluster.default_ride_out(cluster.tie_breaker().is_some())
 }
 
 /// The ride-out time once [`use_watchdog`] has been applied.
 pub(crate) fn ride_out(cluster: &Cluster, has_tie_breaker: bool) -> Span {
-    cluster.fence_daemon.ride_out.or_else(|| new_ride_out(cluster, has_tie_breaker)).unwrap_or_default()
+    let unchanged = if is_ride_out_set(cluster) {
+        cluster.fence_daemon.ride_out
+    } else {
+        cluster.default_ride_out(has_tie_breaker)
+    };
+    new_ride_out(cluster, has_tie_breaker).or(unchanged).unwrap_or_default()
 }
 
 fn settings(pairs: &[(&str, &str)]) -> Vec<Edit> {
@@ -81,7 +76,8 @@ pub(crate) fn accept_bmc_only(cluster: &Cluster) -> Vec<Edit> {
     if cluster.fence_daemon.watchdog == WatchdogUse::Fallback {
         pairs.push(("watchdog", ""));
         pairs.extend((cluster.fence_daemon.watchdog_timeout == TIMEOUT).then_some(("watchdog_timeout", "")));
-        let is_default = matches!(cluster.fence_daemon.ride_out, Some(SWITCH_REBOOT | STORAGE_FAILOVER));
+        let is_default =
+            matches!(cluster.fence_daemon.ride_out, Some(FenceDaemon::SWITCH_REBOOT | FenceDaemon::STORAGE_FAILOVER));
         pairs.extend(is_default.then_some(("ride_out", "")));
     }
     settings(&pairs)
@@ -144,7 +140,10 @@ mod tests {
         assert_eq!(after(vote, 2, "", ""), (10, Some(300)));
         assert_eq!(after(vote, 4, second, "watchdog='fallback' watchdog_timeout='30'"), (30, Some(60)));
         assert_eq!(after(use_watchdog, 3, "", "ride_out='0' watchdog_timeout='20'"), (20, Some(0)));
-        assert_eq!(after(use_watchdog, 3, "", "watchdog='fallback' watchdog_timeout='30'"), (30, None));
-        assert_eq!(after(accept_bmc_only, 3, "", "watchdog='fallback' watchdog_timeout='30' ride_out='5m'"), (5, None));
+        assert_eq!(after(use_watchdog, 3, "", "watchdog='fallback' watchdog_timeout='30'"), (30, Some(300)));
+        assert_eq!(
+            after(accept_bmc_only, 3, "", "watchdog='fallback' watchdog_timeout='30' ride_out='5m'"),
+            (5, Some(300))
+        );
     }
 }

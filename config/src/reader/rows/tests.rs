@@ -81,6 +81,10 @@ fn the_values_of_a_row_give_different_models() {
             _ if row.name == "nodeid" => continue,
             // It only causes a hint.
             _ if row.name == "nfslock" => continue,
+            // It has no effect any more.
+            _ if row.name == "libvirt_edits" => continue,
+            // `recover` is another word for `restart`.
+            _ if row.name == "guest_shutdown" => vec!["stop".to_owned(), "restart".to_owned()],
             Kind::Number(low, high) => vec![low.max(2).to_string(), (low.max(2) + 1).min(high).to_string()],
             Kind::Duration => vec!["10s".to_owned(), "20s".to_owned()],
             Kind::Memory(_) => vec!["4G".to_owned(), "8G".to_owned()],

@@ -79,7 +79,7 @@ fn list(folders: &[PathBuf]) -> BTreeMap<String, File> {
 
 fn run(path: &Path, limit: Duration) -> Found {
     let shown = path.display();
-    let ended = match Hook::new(path, Naming::Any).run(limit, |hook| hook.output_max(OUTPUT_MAX)) {
+    let ended = match Hook::new(path).run(limit, |hook| hook.output_max(OUTPUT_MAX)) {
         Ok(ended) => ended,
         Err(error) => return Some((Level::Alarm, printable(&error.to_string()))),
     };

@@ -23,9 +23,11 @@ use super::context::{JobContext, JobState, WAITING};
 use super::stop::Stop;
 use super::{Backoff, DROPPED, Input, JobEnd, Presence, RepeatedProbe, Wait, may_have_worked};
 use crate::Moment;
-use crate::vm::{Reply, unexpected_answer};
+use crate::vm::definitions::report_of_file;
+use crate::vm::{Reply, VmAction, unexpected_answer};
 use belay_config::definition::with_known_disks;
 use belay_engine::mutant::{self, Mutant};
+use belay_engine::work::AssignedDefinition;
 use belay_proto::DefinitionText;
 use belay_proto::agent::{Answer, CallKind, Fault};
 use belay_proto::entry::WorkOutcome;
@@ -73,7 +75,7 @@ impl Start {
             (Stage::WaitsForSlot, _) if !state.is_listed() => Some(DROPPED),
             (Stage::WaitsForSlot, _) => {
                 self.until = context.now + timeout(state);
-                if let Some(text) = &state.task.definition {
+                if let (Some(text), None) = (&state.task.definition, known_file(state, context)) {
                     self.xml = text.clone();
                     return self.attempt(state, context);
                 }
@@ -81,13 +83,10 @@ impl Start {
                 state.read_definition(context);
                 WAITING
             }
-            (Stage::ReadsDefinition, Input::Reply(reply)) => match reply.definition() {
-                Ok(xml) => {
-                    self.xml = with_known_disks(&xml, &state.task.local_state.disks).unwrap_or(xml).into();
-                    self.attempt(state, context)
-                }
-                Err(reason) => self.refused(state, context, WorkOutcome::StartFailed { reason }),
-            },
+            (Stage::ReadsDefinition, Input::Reply(reply)) => reply
+                .definition()
+                .and_then(|file| self.with_file(state, context, file))
+                .unwrap_or_else(|reason| self.refused(state, context, WorkOutcome::StartFailed { reason })),
             (Stage::CallsStart, Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
             (Stage::CallsStart, Input::Reply(Reply::Answer(Ok(Answer::NeedsDisks(claims))))) => {
                 self.refused(state, context, WorkOutcome::NeedsDisks { claims })
@@ -125,6 +124,26 @@ impl Start {
             (Stage::BacksOff | Stage::WaitsForAgent, _) => self.attempt(state, context),
             (Stage::ReadsDefinition | Stage::CallsStart, Input::Wake) => WAITING,
         }
+    }
+
+    /// Continues with the text of the VM's file.
+    fn with_file(
+        &mut self,
+        state: &mut JobState,
+        context: &mut JobContext<'_>,
+        file: String,
+    ) -> Result<Option<JobEnd>, String> {
+        let vm = &state.task.id.service;
+        self.xml = match (known_file(state, context), stored(state, context).and_then(|it| it.text.as_ref())) {
+            (Some(known), Some(version)) if **known == *file => version.clone(),
+            // The file has changed since the VM was edited. The next job starts the version that the cluster makes of it.
+            (Some(_), _) => {
+                context.out.push(VmAction::Report(report_of_file(vm, &file)?));
+                return Ok(Some(DROPPED));
+            }
+            (None, _) => with_known_disks(&file, &state.task.local_state.disks).unwrap_or(file).into(),
+        };
+        Ok(self.attempt(state, context))
     }
 
     fn back_off(&mut self, state: &mut JobState, context: &mut JobContext<'_>) -> Option<JobEnd> {
@@ -172,6 +191,16 @@ impl Start {
         self.stage = Stage::ProbesAfterRefusal(RepeatedProbe::begin(state, context, None), outcome);
         WAITING
     }
+}
+
+fn stored<'a>(state: &JobState, context: &JobContext<'a>) -> Option<&'a AssignedDefinition> {
+    context.assignments.services.get(&state.task.id.service)?.definition.as_ref()
+}
+
+/// The text that the cluster has of the file of an edited VM, if that file can change by itself.
+fn known_file<'a>(state: &JobState, context: &JobContext<'a>) -> Option<&'a DefinitionText> {
+    let file = stored(state, context)?.file.as_ref()?;
+    file.source.as_ref().and(file.text.as_ref())
 }
 
 fn timeout(state: &JobState) -> Duration {

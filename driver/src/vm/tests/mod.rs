@@ -138,7 +138,7 @@ fn describe(call: &Call) -> String {
         Request::Resources(tree) => format!("check {}", tree.resources[0].id),
         Request::Agent(CallKind::List) => "list".to_owned(),
         Request::Agent(CallKind::Start { name, .. }) => format!("start {name}"),
-        Request::Agent(CallKind::Stop { name, grace_ms: 0, destroy: false }) => format!("kill {name}"),
+        Request::Agent(CallKind::Stop { name, grace_ms: 0, destroy: false, .. }) => format!("kill {name}"),
         Request::Agent(CallKind::Stop { name, grace_ms, .. }) => format!("stop {name} in {grace_ms}"),
         Request::Agent(CallKind::Resume { name }) => format!("resume {name}"),
         Request::Agent(CallKind::Vitals { .. }) => "vitals".to_owned(),

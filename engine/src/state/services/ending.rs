@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   crashed ──────────────────────────────────────────────────────► recovery
-//!   guest powered itself off ─── guest_shutdown="recover" ────────► recovery
-//!                             └─ guest_shutdown="stop" ───────────► disabled, until an administrator enables it
+//!   guest powered itself off ─┬─────────────────────────────────► disabled, until an administrator enables it
+//!                             └─ guest_shutdown="restart" ────────► recovery
 //!   saved by an administrator ────────────────────────────────────► disabled
 //!   missing, for no known reason ─┐                       ┌─ no host has it, or its owner reports a crash ► recovery
 //!   migrated away by hand ────────┴► all others are asked ┼─ one has it ────► adopted there
@@ -29,7 +29,7 @@ use crate::reason::WaitReason;
 use crate::state::journal::Cause;
 use crate::state::membership::record::NodeState;
 use belay_config::model::GuestShutdown;
-use belay_proto::entry::GoneReason;
+use belay_proto::entry::{Departure, GoneReason};
 use belay_proto::history::EventName;
 use belay_proto::{Code, FeatureGate, NodeId};
 use std::collections::BTreeSet;
@@ -69,20 +69,31 @@ impl ManagedService<'_> {
     /// The service is known to have exited on its owner, and to be running nowhere else.
     pub(super) fn end_is_certain(&mut self, owner: NodeId, how: GoneReason) {
         let policy = self.context.policy(self.name);
+        // While a host shuts down, other programs may shut down or save its VMs. That is not an administrator's decision
+        // to stop them, so they are recovered.
+        let leaves = matches!(self.membership.node_state(owner), Some(NodeState::Leaving { .. }));
+        let goes_with_host = self.context.has(FeatureGate::DefaultsAreSafe)
+            && (self.host_shuts_down(owner) || self.context.is_shutting_down());
         let accepted = how == GoneReason::GuestShutdown
+            && !goes_with_host
             && policy.is_some_and(|policy| policy.guest_shutdown == GuestShutdown::Stop)
             && !mutant::is(Mutant::GuestShutdownIsDeath)
             && !self.record.frozen;
         self.record.unanswered.clear();
         self.record.fault = None;
-        // A host that is shutting down may save its VMs automatically. That is not an administrator's decision to stop
-        // them, so they are recovered.
-        let leaves = matches!(self.membership.node_state(owner), Some(NodeState::Leaving { .. }));
         match how {
+            // The thaw must not take this for the guest's own decision.
+            GoneReason::GuestShutdown if goes_with_host && self.record.frozen => {
+                self.recover(owner, GoneReason::Died, how.describe());
+            }
             GoneReason::Saved if !self.record.frozen && !leaves => self.accept_save(owner),
             _ if accepted => self.accept_shutdown(owner),
             _ => self.recover(owner, how, how.describe()),
         }
+    }
+
+    pub(super) fn host_shuts_down(&self, host: NodeId) -> bool {
+        self.membership.get(host).is_some_and(|record| record.departure() == Some(Departure::ShutDown))
     }
 
     /// Disables a VM that an administrator has saved. Its host can restore the saved memory, unless the VM starts

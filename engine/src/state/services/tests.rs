@@ -302,13 +302,17 @@ fn a_missing_service_is_recovered_only_after_every_member_has_probed() {
 
 #[test]
 fn a_missing_service_is_recovered_at_once_when_its_owner_learns_that_it_died() {
-    for (why, at_once) in [(GoneReason::Died, true), (GoneReason::GuestShutdown, true), (GoneReason::Migrated, false)] {
+    let (restarts, stays_off) = (Some(Phase::Starting { owner: ONE }), Some(Phase::Disabled));
+    for (why, then) in
+        [(GoneReason::Died, restarts), (GoneReason::GuestShutdown, stays_off), (GoneReason::Migrated, None)]
+    {
         let mut state = cluster(&Phase::Started { owner: ONE }, false);
         sees(&mut state, ONE, Observation::Gone { why: GoneReason::Missing });
         sees(&mut state, TWO, Observation::Gone { why });
         assert!(matches!(record(&state).phase, Phase::Locating { .. }), "only its owner knows");
         sees(&mut state, ONE, Observation::Gone { why });
-        assert_eq!(record(&state).phase == Phase::Starting { owner: ONE }, at_once, "{why:?}");
+        let decided = Some(record(&state).phase.clone()).filter(|phase| !matches!(phase, Phase::Locating { .. }));
+        assert_eq!(decided, then, "{why:?}");
     }
 }
 

@@ -7,14 +7,21 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::ServiceRecord;
-use belay_proto::Code;
 use belay_proto::history::EventName;
+use belay_proto::{Code, FeatureGate};
 
 impl ManagedService<'_> {
     pub(super) fn freeze(&mut self) -> Result<Progress, Refusal> {
         if !self.record.frozen {
             if !self.record.phase.is_idle() || matches!(self.record.phase, Phase::Failed { .. }) {
                 return Err(busy(self.record));
+            }
+            // A host that loses its quorum on the way down stops its services without knowing of the freeze.
+            if let Some(owner) = self.record.phase.owner()
+                && self.host_shuts_down(owner)
+                && self.context.has(FeatureGate::DefaultsAreSafe)
+            {
+                return Err((Code::Again, format!("its host {} is shutting down", self.host_name(owner))));
             }
             self.record.frozen = true;
             self.note(EventName::Frozen, "frozen: it is left untouched", Cause::Before);
