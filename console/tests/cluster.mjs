@@ -157,13 +157,13 @@ await press(second, "web1");
 await second.getByText(/^\d+ MiB, 1 vCPU$/).waitFor();
 await press(second, "Change the settings");
 await second.getByLabel("Start order").fill("5");
-await second.getByLabel("If the guest powers off").selectOption("leave it off");
+await second.getByLabel("If the guest powers off").selectOption("start it again");
 await second.getByRole("option", { name: "west" }).waitFor({ state: "attached" });
 await inspect(second, "settings");
 await press(second, "Continue");
 await putIntoForce(second);
-await second.locator("dd", { hasText: "leave it off" }).waitFor();
-assert.match(await configuration(), /<vm name="web1" guest_shutdown="stop" priority="5"\/>/);
+await second.locator("dd", { hasText: "start it again" }).waitFor();
+assert.match(await configuration(), /<vm name="web1" guest_shutdown="recover" priority="5"\/>/);
 await inspect(second, "vm");
 
 console.log("── its events, and all events");

@@ -303,6 +303,8 @@ fn dpkg_install(root: &Path, packages: &[PathBuf]) -> Result<()> {
 pub fn set_up(root: &Path, build: &str, text: &str) -> Result<()> {
     install(root, build)?;
     disk::put(root, "etc/cluster/cluster.conf", text)?;
+    // With a directory of its own, a host makes no certificates while a scene is measuring something else.
+    std::fs::create_dir_all(root.join("etc/pki/qemu"))?;
     disk::enable(root, "belayd.service", "multi-user.target")
 }
 
@@ -321,13 +323,13 @@ pub fn pass_boot_id(root: &Path) -> Result<()> {
     disk::put(root, "etc/systemd/system/belayd.service.d/lab.conf", &text)
 }
 
-/// The `cluster.conf` for these hosts and VMs.
+/// The `cluster.conf` for these hosts and VMs. A lost host is fenced at once, so that scenes don't have to wait.
 ///
 /// # Errors
 /// When a fence action is unknown.
 pub fn configuration(hosts: &[(&str, FenceAction)], vms: &[Guest]) -> Result<String> {
     let mut text = "<?xml version=\"1.0\"?>\n<cluster name=\"lab\" config_version=\"1\">\n  \
-         <fence_daemon post_join_delay=\"15\"/>\n  <clusternodes>\n"
+         <fence_daemon post_join_delay=\"15\" silent_grace=\"0\"/>\n  <clusternodes>\n"
         .to_owned();
     for (number, (name, action)) in hosts.iter().enumerate() {
         let id = number + 1;

@@ -42,7 +42,10 @@ fn first_days(name: &'static str, boot: fn() -> Result<Session>) -> Suite<Sessio
         .after_each(|user, _| never_twice(user))
         .step("three commands protect a VM", three_commands)
         .scene("its QEMU is killed and it runs again", killed_vm_returns)
-        .scene("a host without certificates for QEMU still takes the VM, and doctor names it", without_certificates)
+        .scene(
+            "a host without certificates for QEMU takes the VM through a tunnel, and doctor names it",
+            without_certificates,
+        )
         .step("the VM migrates while it runs, and libvirt insists that its memory is encrypted", encrypted_migration)
         .scene("the power of its host is cut", power_cut)
         .scene("a host leaves, the others renew their secrets, and it joins again", leaves_and_joins)
@@ -373,12 +376,12 @@ fn doctor_says(host: &Host, text: &str) -> Result<()> {
 
 fn without_certificates(user: &Session) -> Result<()> {
     let [first, _, third] = user.hosts()?;
-    third.must("mv /etc/pki/qemu /root/")?;
-    doctor_says(first, "node3: live migrations to and from this host are not encrypted")?;
+    third.must("mv /etc/pki/qemu/made-by-belay /root/")?;
+    doctor_says(first, "node3: its QEMU has no certificates from Belay")?;
     for to in [third, first] {
         migrate(first, to, &user.watch)?;
     }
-    third.must("mv /root/qemu /etc/pki/").map(drop)
+    third.must("mv /root/made-by-belay /etc/pki/qemu/").map(drop)
 }
 
 fn encrypted_migration(user: &Session) -> Result<()> {

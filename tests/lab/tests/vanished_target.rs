@@ -17,7 +17,7 @@ $new -subj /CN=ca -addext keyUsage=keyCertSign -keyout ca-key.pem -out ca-cert.p
 $new -subj /CN=host -CA ca-cert.pem -CAkey ca-key.pem -addext basicConstraints=CA:FALSE \
     -addext subjectAltName=DNS:h1,DNS:h2,DNS:h3 -keyout server-key.pem -out server-cert.pem &&
 cp server-key.pem client-key.pem && cp server-cert.pem client-cert.pem";
-const FORCE_TLS: &str = "mkdir -p /etc/pki && cp -r /srv/vm/pki /etc/pki/qemu &&
+const FORCE_TLS: &str = "cp -rT /srv/vm/pki /etc/pki/qemu &&
 echo 'migrate_tls_force = 1' >>/etc/libvirt/qemu.conf && systemctl restart libvirtd belayd";
 
 pub(crate) fn tests() -> Vec<Trial> {

@@ -44,7 +44,7 @@ fn check(cluster: &Cluster) -> Result<()> {
     for host in hosts {
         add_device(host, 5)?;
     }
-    hosts[0].must("sed -i 's/config_version=\"1\"/config_version=\"2\"/; s/<fence_daemon/& watchdog=\"always\"/' /etc/cluster/cluster.conf")?;
+    hosts[0].must("sed -i 's/config_version=\"1\"/config_version=\"2\"/; s/<fence_daemon/& watchdog=\"always\" ride_out=\"0\"/' /etc/cluster/cluster.conf")?;
     hosts[0].must("belay config apply --yes")?;
     fires_after(hosts, "5s")?;
     let before = cluster.processes()?;

@@ -186,6 +186,9 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if extras.contains(&Extra::Patience) && options.protocol.has(FeatureGate::LostHostsGetTime) {
         let ride_out = Rng::new(seed ^ 0x71de).pick(&[20, 60, 300]).unwrap_or(60);
         shape.fence_daemon.push_str(&format!(" silent_grace=\"10s\" ride_out=\"{ride_out}s\""));
+    } else if options.protocol.has(FeatureGate::DefaultsAreSafe) {
+        // Most faults are too short to outlast the default waits, and would then never lead to a fencing.
+        shape.fence_daemon.push_str(" silent_grace=\"0\" ride_out=\"0\"");
     }
     let uses_nfs = extras.contains(&Extra::Nfs) && options.protocol.has(FeatureGate::NfsLocksAreReleased);
     if uses_nfs {
@@ -533,7 +536,13 @@ impl Sim {
             }
             // A disabled service may keep a copy on a lost host. Belay fences for it only when the service is enabled.
             let is_lost = |id: &NodeId| record.phase == Phase::Disabled && !self.has_working_daemon(*id);
-            if record.extra_copies.iter().any(|(id, copy)| *copy != ExtraCopy::Tolerated && !is_lost(id)) {
+            // Only its owner can tell whether a VM runs there too. No host may be fenced for a frozen VM, and no copy of
+            // it may be stopped, so an alarm is all that any program can do while that owner is away.
+            let owner_is_away = record.frozen && record.phase.owner().is_some_and(|id| !self.has_working_daemon(id));
+            let is_excused = |id, copy| {
+                copy == ExtraCopy::Tolerated || is_lost(id) || copy == ExtraCopy::AskingOwner && owner_is_away
+            };
+            if record.extra_copies.iter().any(|(id, copy)| !is_excused(id, *copy)) {
                 return about(&format!("has copies {:?}", record.extra_copies));
             }
             if let Some(host) = self

@@ -40,10 +40,10 @@ fn becomes_disabled(cluster: &Cluster, vm: &str) -> Result<()> {
 }
 
 #[test]
-fn a_guest_that_shuts_itself_down_stays_off_only_with_guest_shutdown_stop() -> Result<()> {
+fn a_guest_that_shuts_itself_down_stays_off_unless_its_setting_says_restart() -> Result<()> {
     let configuration = Configuration::of(&["steady"])
-        .with("may", "autostart=\"0\" guest_shutdown=\"stop\"")
-        .with("maynot", "autostart=\"0\"");
+        .with("may", "autostart=\"0\"")
+        .with("maynot", "autostart=\"0\" guest_shutdown=\"restart\"");
     let cluster = Cluster::start(&configuration)?;
     define(&cluster, "may")?;
     define(&cluster, "maynot")?;
@@ -56,7 +56,7 @@ fn a_guest_that_shuts_itself_down_stays_off_only_with_guest_shutdown_stop() -> R
     cluster.succeeds(1, &["clusvcadm", "-e", "vm:may"])?;
     becomes_disabled(&cluster, "may")?;
     ensure!(cluster.look()?.running("may").is_empty(), "a process of it is left");
-    cluster.shows(2, &["belay", "why", "vm:may"], &["guest_shutdown=\"stop\"", "enable it to start it again"])?;
+    cluster.shows(2, &["belay", "why", "vm:may"], &["its guest powered itself off; enable it"])?;
     let status = cluster.succeeds(3, &["clustat"])?;
     let line = status.lines().find(|line| line.contains("vm:may ")).context("clustat does not list it")?;
     ensure!(line.contains("disabled"), "{line}");

@@ -102,7 +102,7 @@ impl Site {
             }
         };
         // With the default, each round in which a host loses power together with its BMC would take six minutes.
-        self.cluster.configure(first, r#"s/ride_out="5m"/ride_out="90s"/"#)?;
+        self.cluster.configure(first, r#"s/<fence_daemon/& ride_out="90s"/"#)?;
         twins::make_templates(&self.cluster)?;
         for (number, name) in GUESTS.into_iter().enumerate() {
             let host = &self.hosts()[number % self.hosts().len()];

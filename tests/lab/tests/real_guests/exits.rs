@@ -74,7 +74,7 @@ fn install(cluster: &Cluster, host: &Host) -> Result<()> {
          --network none --graphics vnc --disk {SHARED}/{VM}.qcow2,bus=virtio --disk device=cdrom \
          --serial file,path={SHARED}/{VM}.serial --xml ./devices/serial/source/@append=on"
     ))?;
-    host.must(&format!("belay vm add {VM} guest_shutdown=stop migration_uri=qemu+tcp://%s/system --yes"))?;
+    host.must(&format!("belay vm add {VM} migration_uri=qemu+tcp://%s/system --yes"))?;
     serves(cluster).map(drop)
 }
 

@@ -1,16 +1,20 @@
 //! The way of a common guide to highly available VMs with the Red Hat Cluster Suite, with the commands of that suite.
 //!
-//! `belay init` and `belay join` take the place of Conga's forms, and `virt-install` that of `virt-manager`. Containers
+//! A hand-written `cluster.conf` without any setting of Belay's own takes the place of Conga's forms, and `virt-install` that
+//! of `virt-manager`. Containers
 //! have no KVM, SAN, clustered LVM or GFS2, which `tests/machines` covers.
 
 use super::{boot_after, is_back, migrates, running};
-use crate::new_user::{PATIENCE, Session, form_cluster, never_twice, unconfigured};
+use crate::new_user::{PATIENCE, Session, never_twice, unconfigured};
 use anyhow::{Result, ensure};
 use belay_lab::disk::{self, put};
+use belay_lab::lab::BMC_ADDRESS;
 use belay_lab::suite::Suite;
 use belay_lab::virt_install::Chipset;
-use belay_lab::{Guest, expect, guest, storage, until};
+use belay_lab::{Guest, Host, bmc, expect, guest, storage, until};
 use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
 
 const VM: &str = "mytestVM";
 const IMAGES: &str = "/var/lib/libvirt/images";
@@ -24,7 +28,12 @@ pub(super) fn suite() -> Suite<Session> {
         .scene("clusvcadm stops, starts and migrates it", use_clusvcadm)
         .scene("virsh migrates it over SSH", use_virsh)
         .scene("its QEMU is killed", kill_qemu)
-        .scene("its host loses power", cut_power)
+        .scene("it is edited, and then its host loses power", cut_power)
+        .scene("its file is changed", change_file)
+        .scene("a cable is out for some seconds", short_outage)
+        .scene("its guest powers off, and stays off", power_off)
+        .scene("the hosts have made certificates, and no password is on a command line", keep_secrets)
+        .scene("a UPS shuts the cluster down, with a guest that is not protected", shut_down)
 }
 
 /// Hosts with the shared volume in `/etc/fstab`, and with sshd.
@@ -41,13 +50,41 @@ fn boot() -> Result<Session> {
 }
 
 fn create_cluster(user: &Session) -> Result<()> {
-    form_cluster(user)?;
+    let [first, ..] = user.hosts()?;
+    let (mut nodes, mut devices) = (String::new(), String::new());
+    for Host { name, number, .. } in user.lab.hosts() {
+        let (id, port, user, password) = (number + 1, bmc::port(*number), bmc::USER, bmc::PASSWORD);
+        nodes += &format!(
+            r#"<clusternode name="{name}" nodeid="{id}"><fence><method name="1"><device name="bmc-{name}"/></method></fence></clusternode>"#
+        );
+        devices += &format!(
+            r#"<fencedevice name="bmc-{name}" agent="fence_ipmilan" ipaddr="{BMC_ADDRESS}" ipport="{port}" login="{user}" passwd="{password}" lanplus="1" cipher="3"/>"#
+        );
+    }
+    let text = format!(
+        r#"<cluster name="guide" config_version="1"><clusternodes>{nodes}</clusternodes><fencedevices>{devices}</fencedevices><rm/></cluster>"#
+    );
+    first.must(&format!("mkdir -p /etc/cluster && (umask 027; echo '{text}' >/etc/cluster/cluster.conf)"))?;
+    exchange_ssh_keys(user)?;
+    user.types(first, "belay config corosync --yes", &[])?;
+    for host in &user.lab.hosts()[1..] {
+        first.must(&format!("tar -c /etc/cluster /etc/corosync | ssh {} tar -xpC /", host.name))?;
+    }
     for host in user.lab.hosts() {
+        host.must("systemctl enable corosync belayd")?;
         user.types(host, "service cman start", &[])?;
         user.types(host, "service rgmanager start", &[])?;
     }
     let all_online = || user.lab.hosts()[0].must("clustat").ok().filter(|said| said.matches("Online").count() == 3);
     until("clustat shows three members", PATIENCE, all_online).map(drop)
+}
+
+fn exchange_ssh_keys(user: &Session) -> Result<()> {
+    let new_key = "ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 && cat /root/.ssh/id_ed25519.pub";
+    let keys = user.lab.hosts().iter().map(|host| host.must(new_key)).collect::<Result<String>>()?;
+    let trust =
+        format!("echo '{keys}' >>/root/.ssh/authorized_keys && ssh-keyscan node1 node2 node3 >>/root/.ssh/known_hosts");
+    user.lab.hosts().iter().try_for_each(|host| host.must(&trust).map(drop))
 }
 
 fn test_fencing(user: &Session) -> Result<()> {
@@ -104,9 +141,6 @@ fn use_clusvcadm(user: &Session) -> Result<()> {
 fn use_virsh(user: &Session) -> Result<()> {
     let from = running(user, VM)?;
     let to = &user.lab.hosts()[(from.number + 1) % 3];
-    let key = from.must("ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 && cat /root/.ssh/id_ed25519.pub")?;
-    to.must(&format!("mkdir -p /root/.ssh && echo '{}' >>/root/.ssh/authorized_keys", key.trim()))?;
-    from.must(&format!("ssh-keyscan {} >>/root/.ssh/known_hosts", to.name))?;
     migrates(user, VM, &format!("virsh migrate --live {VM} qemu+ssh://root@{}/system", to.name), to)?;
     ensure!(user.types(to, "virsh list --all", &[])?.contains("running"));
     Ok(())
@@ -120,9 +154,91 @@ fn kill_qemu(user: &Session) -> Result<()> {
     Ok(())
 }
 
+fn memory_mib(user: &Session) -> Result<u64> {
+    let info = running(user, VM)?.must(&format!("virsh dominfo {VM} | awk '/^Max memory/ {{ print $3 }}'"))?;
+    Ok(info.trim().parse::<u64>()? / 1024)
+}
+
 fn cut_power(user: &Session) -> Result<()> {
     let host = running(user, VM)?;
+    user.types(host, &format!("virsh setmaxmem {VM} 96M --config"), &[])?;
+    let is_marked = || host.must("belay vm list").ok().filter(|list| list.contains("wait for belay restart"));
+    until("the list shows the edit", PATIENCE, is_marked)?;
     boot_after(user, &[VM], || host.power_cut())?;
+    ensure!(memory_mib(user)? == 96, "the failover has dropped the edit");
     host.power_on()?;
     is_back(user, host)
+}
+
+fn change_file(user: &Session) -> Result<()> {
+    expect::boots(&[VM]);
+    let host = running(user, VM)?;
+    host.must(&format!("sed -i -E 's|(<memory unit=.KiB.>)[0-9]+|\\1131072|' {IMAGES}/xml_defs/{VM}.xml"))?;
+    boot_after(user, &[VM], || user.types(host, &format!("clusvcadm -R vm:{VM}"), &[]))?;
+    ensure!(memory_mib(user)? == 128, "the file does not count");
+    Ok(())
+}
+
+fn short_outage(user: &Session) -> Result<()> {
+    let (host, fenced) = (running(user, VM)?, user.lab.fenced());
+    let other = &user.lab.hosts()[(host.number + 1) % 3];
+    host.cut_link()?;
+    until("the others miss the host", PATIENCE, || other.must("clustat").ok().filter(|it| it.contains("Offline")))?;
+    sleep(Duration::from_secs(3));
+    host.heal_link()?;
+    is_back(user, host)?;
+    ensure!(user.lab.fenced() == fenced && running(user, VM)?.name == host.name, "the host was fenced");
+    Ok(())
+}
+
+fn power_off(user: &Session) -> Result<()> {
+    expect::boots(&[VM]);
+    let (host, boots) = (running(user, VM)?, user.lab.boots(VM)?);
+    let is_disabled = || host.must(&format!("clustat -s vm:{VM}")).ok().filter(|it| it.contains("disabled"));
+    for stop in [format!("virsh shutdown {VM}"), format!("belay stop {VM}")] {
+        user.types(host, &stop, &[])?;
+        until("the VM is disabled", PATIENCE, is_disabled)?;
+        // A VM that is merely stopped would start now.
+        user.lab.hosts()[(host.number + 1) % 3].must("systemctl restart belayd")?;
+        is_back(user, host)?;
+        ensure!(is_disabled().is_some(), "it has not stayed off after {stop}");
+        boot_after(user, &[VM], || user.types(host, &format!("belay start {VM} --to {}", host.name), &[]))?;
+    }
+    ensure!(user.lab.boots(VM)? == boots + 2, "it has booted without need");
+    Ok(())
+}
+
+fn keep_secrets(user: &Session) -> Result<()> {
+    let (from, hosts) = (running(user, VM)?, user.lab.hosts());
+    let to = &hosts[(from.number + 1) % 3];
+    for host in hosts {
+        host.must("test -e /etc/pki/qemu/made-by-belay")?;
+    }
+    migrates(user, VM, &format!("clusvcadm -M vm:{VM} -m {}", to.name), to)?;
+
+    // A program in front of the real one records each command line.
+    let spy = "printf '#!/bin/sh\\necho \"$*\" >>/run/ipmitool-calls\\nexec /usr/bin/ipmitool \"$@\"\\n' >/usr/local/bin/ipmitool";
+    from.must(&format!("{spy} && chmod 755 /usr/local/bin/ipmitool && systemctl restart belayd"))?;
+    let (calls, _) =
+        until("a fence device is checked", PATIENCE, || from.must("grep status /run/ipmitool-calls").ok())?;
+    from.must("rm /usr/local/bin/ipmitool")?;
+    ensure!(calls.contains("-E") && !calls.contains(bmc::PASSWORD), "{calls}");
+    is_back(user, from)
+}
+
+fn shut_down(user: &Session) -> Result<()> {
+    const OTHER: &str = "web1";
+    let host = running(user, VM)?;
+    host.must(&format!("virsh -q create {}/{OTHER}.xml", guest::SHARED))?;
+    user.lab.wait_for_writes(OTHER, PATIENCE)?;
+    let shutdowns = user.lab.shutdowns(VM)?;
+    expect::boots(&[VM]);
+    host.must("systemctl start --no-block belay-shutdown")?;
+    for host in user.lab.hosts() {
+        until("the host is off", PATIENCE, || host.leader().ok()?.is_none().then_some(()))?;
+    }
+    ensure!((user.lab.shutdowns(VM)?, user.lab.shutdowns(OTHER)?) == (shutdowns + 1, 1), "a guest was killed");
+    boot_after(user, &[VM], || user.lab.power_on())?;
+    ensure!(memory_mib(user)? == 128, "it has another definition");
+    Ok(())
 }

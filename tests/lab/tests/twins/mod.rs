@@ -149,9 +149,7 @@ fn boot() -> Result<Cluster> {
 
 fn prepare(cluster: &Cluster) -> Result<()> {
     cluster.settled(&Vec::from_iter(cluster.lab.hosts()), PATIENCE)?;
-    let adopts = if release().is_none() { r#"libvirt_edits="adopt""# } else { "" };
-    cluster
-        .configure(cluster.host("h1")?, &format!(r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system" {adopts}>|"#))?;
+    cluster.configure(cluster.host("h1")?, r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system">|"#)?;
     make_templates(cluster)
 }
 

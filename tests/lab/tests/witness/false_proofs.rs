@@ -85,7 +85,7 @@ pub(super) fn watchdog(cluster: &Cluster) -> Result<()> {
     for host in cluster.lab.hosts() {
         host.must("mkfifo /dev/watchdog && systemd-run --unit=device sh -c 'exec cat <>/dev/watchdog >/dev/null'")?;
     }
-    cluster.configure(first, "s/<fence_daemon/& watchdog=\"always\"/")?;
+    cluster.configure(first, "s/<fence_daemon/& watchdog=\"always\" ride_out=\"0\"/")?;
     shows(first, EVENTS, "h2 resets itself")?;
     expect::alarms(&["fence-method-wrong"]);
     host.silence_bmc(true)?;
@@ -93,7 +93,7 @@ pub(super) fn watchdog(cluster: &Cluster) -> Result<()> {
     host.must("systemctl kill --signal=STOP belayd && systemctl mask --runtime belayd")?;
     shows(first, EVENTS, "h2 still writes to the storage, although its watchdog should have reset it")?;
     pull_the_plug(cluster, &vm, host)?;
-    cluster.configure(first, "s/ watchdog=\"always\"//")?;
+    cluster.configure(first, "s/ watchdog=\"always\" ride_out=\"0\"//")?;
     bring_back(cluster, host)
 }
 

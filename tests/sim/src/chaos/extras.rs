@@ -51,7 +51,7 @@ pub(crate) enum Extra {
     TieBreaker,
     /// After the faults, the cluster has a wrong password for a BMC for a while.
     WrongPassword,
-    /// The configuration has `silent_grace` and `ride_out`, as that of a new cluster does.
+    /// The configuration has a `silent_grace` and a `ride_out`. Otherwise both are 0.
     Patience,
     /// The disks are on NFS 4, and the cluster releases the locks of a fenced host. Some calls are very late.
     Nfs,

@@ -165,13 +165,13 @@ impl Sim {
     /// Whether the remaining hosts cannot form a quorum, so that no progress can be expected.
     ///
     /// A daemon that has lost its state or never had one does not vote. With `two_node`, neither does a host that has
-    /// not seen the other one since it booted.
+    /// not seen the other one since it booted, or that has missed a request.
     fn lacks_quorum(&self) -> bool {
         let two_node = self.shape.two_node;
         let alone = |h: &Host| {
             // A host that is shutting down will be in that position after its reboot.
             let boots = h.waits_for_all || h.shuts_down.is_some();
-            boots || h.daemon.is_none()
+            boots || h.daemon.is_none() || self.has_missed_request(h.id)
         };
         // The next daemon will find its store marked as incomplete, and treat its state as lost.
         let is_marked = |h: &Host| h.disk.incomplete && h.daemon.is_none();

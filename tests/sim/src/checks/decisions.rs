@@ -302,7 +302,10 @@ impl Sim {
             if service == change.service);
         let state = self.daemon(change.host).map(|daemon| daemon.node.state());
         let vm = state.and_then(|state| state.config()?.policy(change.service));
-        let may = vm.is_some_and(|vm| vm.guest_shutdown == GuestShutdown::Stop);
+        // A guest that goes down with its host, or with the whole cluster, has not been asked to stay off.
+        let goes_with_host = self.hosts.values().any(|host| host.shuts_down.is_some())
+            || state.is_some_and(|state| state.shutdown_expires().is_some());
+        let may = vm.is_some_and(|vm| vm.guest_shutdown == GuestShutdown::Stop) && !goes_with_host;
         let started = matches!(change.after.phase, Phase::Starting { .. } | Phase::Stopped { wanted: StartWhen::Now });
         // The shutdown of a second copy, on a host other than the owner, says nothing about the VM itself.
         if off && may && started && change.from == owner {

@@ -4,7 +4,7 @@ use super::{Lives, loses_quorum};
 use crate::witness::{EVENTS, PATIENCE, bring_back, guest_on, runs_elsewhere, settled, shows};
 use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::{expect, until};
+use belay_lab::{Host, expect, until};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -32,11 +32,15 @@ pub(super) fn writes(cluster: &Cluster) -> Result<()> {
     settled(cluster)
 }
 
-/// A slow machine would need more than the 10 s of a new cluster.
+fn set_grace(cluster: &Cluster, host: &Host, time: &str) -> Result<()> {
+    cluster.configure(host, &format!(r#"s/silent_grace="[^"]*"/silent_grace="{time}"/"#))
+}
+
+/// A slow machine would need more than the default of 10 s.
 pub(super) fn silent(cluster: &Cluster) -> Result<()> {
     let (first, host) = (cluster.host("h1")?, cluster.host("h3")?);
     guest_on(cluster, host)?;
-    cluster.configure(first, "s/<fence_daemon/& silent_grace=\"45s\"/")?;
+    set_grace(cluster, first, "45s")?;
     let before = Lives::of(cluster)?;
     host.hang_storage(true)?;
     host.cut_link()?;
@@ -47,14 +51,14 @@ pub(super) fn silent(cluster: &Cluster) -> Result<()> {
     host.heal_link()?;
     host.hang_storage(false)?;
     before.go_on(cluster)?;
-    cluster.configure(first, "s/ silent_grace=\"45s\"//")
+    set_grace(cluster, first, "0")
 }
 
 /// The grace period is longer than this scene's patience, so only the BMC's answer can end it.
 pub(super) fn goes_off(cluster: &Cluster) -> Result<()> {
     let (first, host) = (cluster.host("h1")?, cluster.host("h3")?);
     let vm = guest_on(cluster, host)?;
-    cluster.configure(first, "s/<fence_daemon/& silent_grace=\"1h\"/")?;
+    set_grace(cluster, first, "1h")?;
     expect::failovers();
     host.cut_link()?;
     shows(first, "belay status", HAS_TIME)?;
@@ -62,6 +66,6 @@ pub(super) fn goes_off(cluster: &Cluster) -> Result<()> {
     host.power_cut()?;
     runs_elsewhere(cluster, &vm, host)?;
     ensure!(cluster.fenced() == 0, "the host was fenced");
-    cluster.configure(first, "s/ silent_grace=\"1h\"//")?;
+    set_grace(cluster, first, "0")?;
     bring_back(cluster, host)
 }

@@ -19,7 +19,8 @@ fn set_ride_out(cluster: &Cluster, host: &Host, time: &str) -> Result<()> {
 
 fn arm(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
-    cluster.configure(cluster.host("h1")?, r#"s/<fence_daemon/& watchdog="always" watchdog_timeout="10"/"#)?;
+    cluster
+        .configure(cluster.host("h1")?, r#"s/<fence_daemon/& watchdog="always" watchdog_timeout="10" ride_out="0"/"#)?;
     cluster.lab.hosts().iter().try_for_each(|host| is_armed(host, "10s"))
 }
 

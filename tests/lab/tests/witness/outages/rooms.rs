@@ -45,8 +45,8 @@ pub(super) fn page(cluster: &Cluster) -> Result<()> {
 
 pub(super) fn goes_dark(cluster: &Cluster) -> Result<()> {
     let (west, east) = cluster.lab.hosts().split_at(2);
-    // The test hosts have one link. With the two that the page asks for, the commands would have written this time.
-    cluster.configure(&west[0], r#"s/ride_out="5m"/ride_out="1m"/"#)?;
+    // The test hosts have one link. With the two that the page asks for, this time would be the default.
+    cluster.configure(&west[0], r#"s/<fence_daemon/& ride_out="1m"/"#)?;
     cluster.lab.hosts().iter().try_for_each(|host| is_armed(host, "1m10s"))?;
     let before = cluster.processes()?[0];
     expect::failovers();
