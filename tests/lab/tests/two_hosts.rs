@@ -27,6 +27,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("the store of one host hangs, and the other one restarts its VM", hanging_store)
         .scene("a fence test finds that survivor_delay is too short", fence_test)
         .scene("after a power failure one host starts alone", starts_alone)
+        .scene("a host that has missed the stop of the last VM does not start it", missed_stop)
         .scene("a third machine decides a separation", third_machine)
         .scene("a host loses power, with the profile fast", |cluster| profile(cluster, "fast"))
         .step("a host loses power, with the profile patient", |cluster| profile(cluster, "patient"))
@@ -168,6 +169,27 @@ fn starts_alone(cluster: &Cluster) -> Result<()> {
     let said = first.run("belay lock && belay unlock")?;
     ensure!(said.ok() && said.stderr.contains("only h1 has this change"), "{said:?}");
     returned(cluster, first, second)
+}
+
+/// Without an enabled VM, Belay would normally remove its witness.
+fn missed_stop(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["state-is-outdated"]);
+    let [first, second, _] = hosts(cluster)?;
+    move_all_to_second(cluster)?;
+    until("there is a witness", PATIENCE, || first.must("belay witness status | grep 'heartbeats from h1, h2'").ok())?;
+    first.must("systemctl stop belayd")?;
+    let all = cluster.vms().join(" ");
+    second.must(&format!("belay stop {all}"))?;
+    // The hosts look for unused witnesses every 5 s.
+    std::thread::sleep(Duration::from_secs(12));
+    second.power_cut()?;
+    first.must("systemctl start belayd")?;
+    until("the alarm", PATIENCE, || first.must("belay status --json | grep state-is-outdated").ok())?;
+    ensure!(cluster.watch.on(&first.name).is_empty(), "it has started a VM");
+    second.power_on()?;
+    second.wait_booted(PATIENCE)?;
+    until("the VMs are enabled", PATIENCE, || first.must(&format!("belay start {all}")).ok())?;
+    cluster.settled(&[first, second], PATIENCE).map(drop)
 }
 
 fn third_machine(cluster: &Cluster) -> Result<()> {

@@ -80,10 +80,15 @@ impl Upkeep {
         self.lost_since_ms = witnesses.automatic.iter().filter(is_lost).map(|it| (it.id, since(it.id))).collect();
         // A host that is cut off would not learn of a new witness, so the old one stays while it may be writing there.
         let overview = replica.state().overview();
+        // The absent host of a pair has to find out there that it has missed a request, such as the last VM's stop.
+        let is_one_of_pair = overview.context.two_node()
+            && overview.context.has(FeatureGate::DefaultsAreSafe)
+            && replica.state().online().count() < 2;
         let is_needed = |witness: &Witness| {
             overview.context.allows_witnesses()
                 && (self.folders.1.keys().any(|folder| is_on(witness, folder))
-                    || replica.state().victims().next().is_some())
+                    || replica.state().victims().next().is_some()
+                    || is_one_of_pair)
         };
         for witness in &witnesses.automatic {
             let lost_for = self.lost_since_ms.get(&witness.id).map_or(0, |since| step.now.ms_since(*since));
