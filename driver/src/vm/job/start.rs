@@ -86,7 +86,7 @@ impl Start {
             (Stage::ReadsDefinition, Input::Reply(reply)) => reply
                 .definition()
                 .and_then(|file| self.with_file(state, context, file))
-                .unwrap_or_else(|reason| self.refused(state, context, WorkOutcome::StartFailed { reason })),
+                .unwrap_or_else(|reason| self.without_file(state, context, reason)),
             (Stage::CallsStart, Input::Reply(Reply::NotQuorate)) => Some(DROPPED),
             (Stage::CallsStart, Input::Reply(Reply::Answer(Ok(Answer::NeedsDisks(claims))))) => {
                 self.refused(state, context, WorkOutcome::NeedsDisks { claims })
@@ -144,6 +144,18 @@ impl Start {
             (None, _) => with_known_disks(&file, &state.task.local_state.disks).unwrap_or(file).into(),
         };
         Ok(self.attempt(state, context))
+    }
+
+    /// Continues if the VM's file is unreadable or invalid. That must not prevent a recovery with the cluster's version. But
+    /// after the VM was off on purpose, the file may be meant to give it other disks.
+    fn without_file(&mut self, state: &mut JobState, context: &mut JobContext<'_>, reason: String) -> Option<JobEnd> {
+        let (Some(version), false) = (state.task.definition.clone(), state.task.local_state.has_rested) else {
+            return self.refused(state, context, WorkOutcome::StartFailed { reason });
+        };
+        let text = format!("starts with the cluster's version of its definition: {reason}");
+        context.out.push(VmAction::Warn { service: state.task.id.service.clone(), text });
+        self.xml = version;
+        self.attempt(state, context)
     }
 
     fn back_off(&mut self, state: &mut JobState, context: &mut JobContext<'_>) -> Option<JobEnd> {

@@ -2,11 +2,11 @@
 //!
 //! Belay never writes that file. At the first edit, the cluster stores the file's text as a version, and the edit as the
 //! next one. From then on it keeps the definition like any other, and remembers the file's text. Hosts read the file before
-//! each start and each edit, and a new text there becomes the next version.
+//! each start and each edit, and a new text there becomes the next version. The edits that it replaces are set aside.
 
 use super::disks::{named, up_to_date};
-use super::{DefinitionEditor, Definitions, check_text, in_cluster};
-use belay_config::definition::{disk_changes, is_same_xml};
+use super::{DefinitionEditor, Definitions, FoundDefinition, check_text, in_cluster};
+use belay_config::definition::{differ_only_in_disks, disk_changes, is_same_xml};
 use belay_config::model::Service;
 use belay_proto::{DefinitionText, NodeId, ServiceName};
 
@@ -29,14 +29,23 @@ impl DefinitionEditor<'_> {
             return;
         }
         let record = self.definitions.records.entry(vm.clone()).or_default();
+        let mut edited = None;
         let changes = match (record.file.replace(file.clone()), &record.text) {
             // Only its layout has changed, or this host has its own copy of the file.
             (Some(former), _) if is_same_xml(&former, file) => return self.services.refresh_on_hosts(vm),
-            (Some(former), Some(text)) => disk_changes(&former, text).unwrap_or_default().into(),
+            (Some(former), Some(text)) => {
+                edited = (former != *text && !differ_only_in_disks(&former, text)).then(|| text.clone());
+                disk_changes(&former, text).unwrap_or_default().into()
+            }
             _ => record.disks.clone(),
         };
         record.disks = named(&record.disks);
         let text = up_to_date(self.context.protocol, file, &changes).unwrap_or_else(|| file.clone());
+        if let Some(edited) = edited.filter(|edited| !is_same_xml(edited, &text)) {
+            let (differences, missed) = (String::new(), Default::default());
+            let lost = FoundDefinition { text: edited, differences, reverted: false, missed, is_temporary: false };
+            self.keep_lost_change(from, vm, lost);
+        }
         self.set_definition(vm, &text, &format!("its file on {}", self.context.node_name(from)));
     }
 

@@ -100,6 +100,11 @@ impl DefinitionEditor<'_> {
         {
             return;
         }
+        self.keep_lost_change(from, vm, lost);
+    }
+
+    pub(super) fn keep_lost_change(&mut self, from: NodeId, vm: &ServiceName, lost: FoundDefinition) {
+        let record = self.definitions.records.entry(vm.clone()).or_default();
         record.set_aside.insert(0, (from, lost));
         record.set_aside.truncate(KEPT);
         self.services.refresh_on_hosts(vm);

@@ -134,4 +134,6 @@ fn an_edit_of_a_vm_with_a_file_lasts_until_the_file_changes_and_its_disks_last_l
     file_is(&mut cluster, xml(3).replace("</domain>", "<devices><emulator>/q</emulator></devices></domain>").into());
     let next = starts_with(&cluster.state, ONE).unwrap();
     assert!(next.contains(">3<") && next.contains("'/b'"), "{}", &*next);
+    let alarms = cluster.alarm_texts().join("\n");
+    assert!(alarms.contains("starts without a change") && alarms.contains("instead of"), "{alarms}");
 }

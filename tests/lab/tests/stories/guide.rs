@@ -173,10 +173,16 @@ fn cut_power(user: &Session) -> Result<()> {
 fn change_file(user: &Session) -> Result<()> {
     expect::boots(&[VM]);
     let host = running(user, VM)?;
-    host.must(&format!("sed -i -E 's|(<memory unit=.KiB.>)[0-9]+|\\1131072|' {IMAGES}/xml_defs/{VM}.xml"))?;
+    let file = format!("{IMAGES}/xml_defs/{VM}.xml");
+    host.must(&format!("sed -i 's|</domain>|</domian>|' {file}"))?;
+    kill_qemu(user)?;
+    ensure!(memory_mib(user)? == 96, "a typo in the file has cost the edit");
+    host.must(&format!("sed -i -E 's|</domian>|</domain>|; s|(<memory unit=.KiB.>)[0-9]+|\\1131072|' {file}"))?;
     boot_after(user, &[VM], || user.types(host, &format!("clusvcadm -R vm:{VM}"), &[]))?;
     ensure!(memory_mib(user)? == 128, "the file does not count");
-    Ok(())
+    let status = host.run("belay status --json")?.stdout;
+    ensure!(status.contains("96 MiB of memory instead of 128"), "the edit was dropped silently: {status}");
+    user.types(host, &format!("belay vm revert {VM}"), &[]).map(drop)
 }
 
 fn short_outage(user: &Session) -> Result<()> {
