@@ -94,7 +94,7 @@ fn table(state: Option<&State>, vms: &[&ServiceStatus], status: &Status, console
     let edited = Vec::from_iter(vms.iter().filter(is_edited).map(|vm| clean(vm.name.name())));
     let mut table = tables::services_with(vms, status, false, Some(&columns), console);
     if !edited.is_empty() {
-        table += &format!("\nEdited while running, with changes that wait for belay restart: {}\n", edited.join(", "));
+        table += &format!("\nEdited since their start, so changes may wait for belay restart: {}\n", edited.join(", "));
     }
     table
 }

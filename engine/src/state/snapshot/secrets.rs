@@ -42,7 +42,11 @@ impl<'a> Copier<'a> {
             }
             // Definitions can contain passwords too, and a simulation starts no VM.
             ["state", "definitions"] => self.replace(&Definitions::default()),
-            ["state", "services", "records", _, "started_with"] => self.replace(&()),
+            // An empty text still says that the VM runs with an older definition.
+            ["state", "services", "records", _, "started_with"] => {
+                let (text, _) = self.read::<Option<IgnoredAny>>()?;
+                self.write(&text.map(|_| ""))
+            }
             // The state of a TPM contains keys.
             ["state", "belongings"] => self.replace(&AllLocalState::default()),
             ["state", "context", "witnesses", "key" | "vote"] => self.replace(&()),
@@ -128,7 +132,7 @@ mod tests {
     fn the_copy_lacks_the_secrets_and_has_all_else() {
         let copy = remove(SNAPSHOT).unwrap();
         assert!(!copy.contains("secret"), "{copy}");
-        assert!(copy.contains(r#""records":{"vm:\"ä":{"started_with":null,"home":null},"vm:b":{}},"retired":0}"#));
+        assert!(copy.contains(r#""records":{"vm:\"ä":{"started_with":"","home":null},"vm:b":{}},"retired":0}"#));
         assert!(copy.ends_with(r#""checks":[1,{"a":"}"}]}}"#), "{copy}");
         assert!(serde_json::from_str::<IgnoredAny>(&copy).is_ok());
     }
