@@ -112,7 +112,7 @@ grep '<fencedevice ' /etc/cluster/cluster.conf"#;
             (
                 "typed",
                 &[
-                    "without checking any certificate",
+                    "checks compare the fingerprint first",
                     "The number of node1: The number of node1: ",
                     r#"systems_uri="/redfish/v1/Systems/On"#,
                 ],

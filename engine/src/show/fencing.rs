@@ -16,6 +16,7 @@ use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::kinds::probable_fate;
 use belay_proto::serving::Serving;
+use belay_proto::text::word;
 use belay_proto::witness::Pulse;
 use std::collections::BTreeMap;
 
@@ -69,6 +70,9 @@ fn not_fenced_alarm(state: &State, node: NodeId, victim: &Victim) -> Option<Alar
         format!("{name} is still in the corosync ring: start or restart belayd on it, or power it off")
     } else if writes {
         format!("Repair its network, or power it off and then run: belay ack-fence {name}")
+    } else if let Some(device) = victim.refusals.keys().next() {
+        let correct = format!("Correct the login with belay fence-device set {}", word(device));
+        format!("{correct}. Or make sure that {name} is off, then run: belay ack-fence {name}")
     } else {
         format!("Make sure that {name} is off, then run: belay ack-fence {name}")
     };

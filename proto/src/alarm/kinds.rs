@@ -327,7 +327,7 @@ Host {
         "The [regular check of the fence devices](reference/fencing.md#monitoring-fence-devices) has failed for this device, so Belay might \
          not be able to fence its host. Correct it before the host fails. Check its address, password and cable, and whether [two \
          hosts have the same outlet](reference/fencing.md#duplicate-outlets-and-addresses). `belay why node2` shows the output of the \
-         fence agent. Belay repeats the check every 5 minutes, but [less often](reference/fencing.md#monitoring-fence-devices) if the \
+         fence agent. Belay repeats the check every 5 minutes, but less often if the \
          login may have failed."
     HypervisorSilent "hypervisor-silent" "libvirt on a host is unresponsive" ["HOST: systemctl restart libvirtd"]
         "libvirt hangs or is stopped on the host. The guests keep running, but Belay places no further VMs there. Start or restart \

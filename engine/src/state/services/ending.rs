@@ -110,7 +110,9 @@ impl ManagedService<'_> {
 
     /// The guest switched itself off, and its policy accepts that.
     fn accept_shutdown(&mut self, owner: NodeId) {
-        let text = format!("its guest powered itself off on {}", self.host_name(owner));
+        let is_reworded = self.context.has(FeatureGate::DefaultsAreSafe);
+        let what = if is_reworded { "was powered off by its guest" } else { "its guest powered itself off" };
+        let text = format!("{what} on {}", self.host_name(owner));
         self.observe(owner, EventName::PoweredOff, text, Cause::Root);
         self.record.attempts = PlacementAttempts::default();
         self.record.restarts.clear();
