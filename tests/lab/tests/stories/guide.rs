@@ -200,7 +200,7 @@ fn short_outage(user: &Session) -> Result<()> {
 fn power_off(user: &Session) -> Result<()> {
     expect::boots(&[VM]);
     let (host, boots) = (running(user, VM)?, user.lab.boots(VM)?);
-    let is_disabled = || host.must(&format!("clustat -s vm:{VM}")).ok().filter(|it| it.contains("disabled"));
+    let is_disabled = || host.must(&format!("clustat -s vm:{VM} | grep disabled")).ok();
     for stop in [format!("virsh shutdown {VM}"), format!("belay stop {VM}")] {
         user.types(host, &stop, &[])?;
         until("the VM is disabled", PATIENCE, is_disabled)?;
@@ -237,7 +237,7 @@ fn shut_down(user: &Session) -> Result<()> {
     let host = running(user, VM)?;
     host.must(&format!("virsh -q create {}/{OTHER}.xml", guest::SHARED))?;
     user.lab.wait_for_writes(OTHER, PATIENCE)?;
-    let shutdowns = user.lab.shutdowns(VM)?;
+    let (shutdowns, memory) = (user.lab.shutdowns(VM)?, memory_mib(user)?);
     expect::boots(&[VM]);
     host.must("systemctl start --no-block belay-shutdown")?;
     for host in user.lab.hosts() {
@@ -245,6 +245,6 @@ fn shut_down(user: &Session) -> Result<()> {
     }
     ensure!((user.lab.shutdowns(VM)?, user.lab.shutdowns(OTHER)?) == (shutdowns + 1, 1), "a guest was killed");
     boot_after(user, &[VM], || user.lab.power_on())?;
-    ensure!(memory_mib(user)? == 128, "it has another definition");
+    ensure!(memory_mib(user)? == memory, "it has another definition");
     Ok(())
 }
