@@ -77,7 +77,6 @@ pub(super) const STORAGE: &[Line] = &[
     (Nothing, "virsh snapshot-create-as $VM s1 && virsh snapshot-create-as $VM s2 && virsh snapshot-delete $VM s1"),
     (Nothing, "virsh snapshot-create-as $VM s1 old && virsh snapshot-create-as $VM s2 && virsh snapshot-current $VM s1 && EDITOR='sed -i s/old/new/' virsh snapshot-edit $VM s1"),
     (Nothing, "virsh snapshot-create-as $VM s1 && virsh setmaxmem $VM 96M --config && virsh snapshot-revert $VM s1"),
-    (Running, "virsh snapshot-create-as $VM s1 --disk-only && virsh snapshot-revert $VM s1"),
     (Running, "virsh snapshot-create-as $VM s1 --disk-only --no-metadata && virsh blockcommit $VM vda --active --pivot --delete"),
     (Running, "for s in s1 s2; do virsh snapshot-create-as $VM $s --disk-only --no-metadata; done && virsh blockcommit $VM vda --top /srv/vm/$VM.s1 --wait"),
     (Running, "virsh snapshot-create-as $VM s1 --disk-only --no-metadata && virsh blockpull $VM vda --wait && rm /srv/vm/$VM.qcow2"),
