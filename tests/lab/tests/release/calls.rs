@@ -10,12 +10,13 @@ use belay_lab::cluster::Cluster;
 use belay_lab::command::Output;
 use belay_lab::guest::SHARED;
 use belay_lab::suite::Suite;
-use belay_lab::{Guest, Host, expect, released, until};
+use belay_lab::{Guest, Host, Lab, disk, expect, released, until};
 use libtest_mimic::Trial;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::Write as _;
+use std::path::Path;
 
 /// Where this build's `belay` is while that of the release has its place.
 const NEW_CLIENT: &str = "/opt/new";
@@ -37,7 +38,13 @@ pub(crate) fn tests() -> Vec<Trial> {
 }
 
 fn boot(build: &'static str) -> Result<Cluster> {
-    let cluster = Cluster::boot_with(build, &HOSTS, &[])?;
+    // The recorded answers quote a configuration that leaves this setting out.
+    let with_default_grace = |root: &Path| {
+        let file = "etc/cluster/cluster.conf";
+        disk::put(root, file, &fs::read_to_string(root.join(file))?.replace(r#" silent_grace="0""#, ""))
+    };
+    let prepare = |lab: &Lab| lab.hosts().iter().try_for_each(|host| lab.with_disk(&host.name, with_default_grace));
+    let cluster = Cluster::boot_after(build, &HOSTS, &[], prepare)?;
     for (number, vm) in (1..).zip(VMS) {
         cluster.lab.add_guest(Guest::new(vm), number)?;
         cluster.watch.migrating(vm);

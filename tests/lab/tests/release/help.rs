@@ -17,6 +17,8 @@ struct Help {
     status: Option<i32>,
     /// Each flag with all its spellings, the long one last.
     flags: Vec<Vec<String>>,
+    /// The other names of the command, such as `belay stop`.
+    aliases: Vec<String>,
 }
 
 impl Commands {
@@ -41,7 +43,7 @@ impl Commands {
                 }
             }
         }
-        self.0.insert(words.to_owned(), Help { status: output.code, flags });
+        self.0.insert(words.to_owned(), Help { status: output.code, flags, aliases: Vec::new() });
         let (first, end) = match words {
             // `belay --help` lists its commands in several sections.
             "belay" => ("Usage:", "Options:"),
@@ -49,11 +51,16 @@ impl Commands {
             _ => ("Commands:", ""),
         };
         let lines = text.lines().skip_while(|line| !line.starts_with(first)).skip(1).take_while(|line| *line != end);
-        for below in lines.filter_map(|line| line.strip_prefix("  ")?.split([' ', ',']).next()) {
+        let mut command = String::new();
+        for (below, line) in lines.filter_map(|line| Some((line.strip_prefix("  ")?.split([' ', ',']).next()?, line))) {
             if name == "belay" && !["", "help"].contains(&below) {
-                self.read(program, &format!("{words} {below}"), help)?;
+                command = format!("{words} {below}");
+                self.read(program, &command, help)?;
             } else if below.starts_with(char::is_alphabetic) {
                 self.0.entry(format!("{words} {below}")).or_default();
+            }
+            if let (Some((_, alias)), Some(help)) = (line.split_once("[alias: "), self.0.get_mut(&command)) {
+                help.aliases.push(format!("{words} {}", alias.trim_end_matches(']')));
             }
         }
         Ok(())
@@ -63,8 +70,10 @@ impl Commands {
     pub(crate) fn lines(&self) -> BTreeSet<String> {
         let mut lines = BTreeSet::new();
         for (command, help) in &self.0 {
-            lines.insert(format!("{command}, whose help exits with {:?}", help.status));
-            lines.extend(help.flags.iter().flatten().map(|flag| format!("{command} {flag}")));
+            for command in help.aliases.iter().chain([command]) {
+                lines.insert(format!("{command}, whose help exits with {:?}", help.status));
+                lines.extend(help.flags.iter().flatten().map(|flag| format!("{command} {flag}")));
+            }
         }
         lines
     }
