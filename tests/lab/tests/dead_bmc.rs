@@ -110,7 +110,7 @@ fn one_link(user: &Session) -> Result<()> {
     let on_terminal = format!("script --quiet --return --command '{}' /dev/null", join_command(first, third)?);
     let said = user.types(third, &on_terminal, &["", "", ""])?;
     ensure!(said.contains("ALL hosts reset themselves") && said.contains("The watchdog is set up"));
-    ensure!(said.contains("resets itself after 5m 30s"), "{said}");
+    ensure!(said.contains("resets itself after 5m30s"), "{said}");
     all_are_covered(first)
 }
 

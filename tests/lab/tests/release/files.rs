@@ -107,9 +107,8 @@ pub(crate) fn promised(release: &str) -> Result<Vec<Item>> {
         if version != release {
             continue;
         }
-        let mut found = answers.iter_mut().filter(|answer| answer.line == line);
-        let (Some(old), None) = (found.next(), found.next()) else {
-            bail!("corrections.txt: `{line}` must name exactly one call of {release}");
+        let Some(old) = answers.iter_mut().rfind(|answer| answer.line == line) else {
+            bail!("corrections.txt: `{line}` names no call of {release}");
         };
         let is_needless = correction.answer.is_equivalent(Call::parse(line)?.kind, &old.answer);
         ensure!(!is_needless, "corrections.txt: {release} already answers `{line}` like that, so remove the entry");
