@@ -87,7 +87,7 @@ fn follows_the_token(hosts: &[Host]) -> Result<()> {
     fires_after(hosts, "7s")?;
     expect::alarms(&["authkey-missing"]);
     hosts[0].must("belay config corosync --yes && grep 'token: 2000' /etc/corosync/corosync.conf")?;
-    hosts[0].must("belay timing set fast --yes")?;
+    hosts[0].must("belay timing set normal --yes")?;
     fires_after(hosts, "5s")?;
     hosts[0].must("belay timing set patient --yes")?;
     fires_after(hosts, "9s")
