@@ -61,6 +61,7 @@ pub(super) fn with_changed_disks(edit: &DefinitionText, before: &str, now: &str)
 #[derive(Debug, Default)]
 pub(super) struct Candidates {
     /// The edits that this host has reported since it last defined the VM, for the case that the cluster adopts one.
+    /// The version of each is 0 until then.
     edits: Vec<Baseline>,
     /// The cluster's texts before the active one. A migration may bring any of them.
     former: Vec<DefinitionText>,
@@ -84,7 +85,11 @@ impl Definitions {
         if let Some(former) = &older.text
             && older.text != stored.text
         {
-            remember(&mut self.candidates.entry(now.service.clone()).or_default().former, former.clone());
+            let candidates = self.candidates.entry(now.service.clone()).or_default();
+            remember(&mut candidates.former, former.clone());
+            // Mark an adopted edit now, because another version may follow before the next comparison.
+            let adopted = candidates.edits.iter_mut().filter(|edit| Some(&edit.given) == stored.text.as_ref());
+            adopted.for_each(|edit| edit.version = stored.version);
         }
         if super::runs_here(now) && !before.mine && !older.is_last_host {
             self.candidates.entry(now.service.clone()).or_default().has_arrived = true;
@@ -141,7 +146,7 @@ impl Definitions {
         let is_outdated = self.baselines.get(vm).is_none_or(|baseline| baseline.version != stored.version);
         if is_outdated
             && let Some(Candidates { edits, .. }) = self.candidates.get_mut(vm)
-            && let Some(adopted) = edits.iter().position(|edit| edit.given == *text)
+            && let Some(adopted) = edits.iter().position(|edit| edit.version != 0 || edit.given == *text)
         {
             // Forget it and all older ones. If the cluster returns to that text later, libvirt has to get it again.
             self.baselines.extend(edits.drain(adopted..).next().map(|edit| (vm.clone(), edit)));

@@ -55,11 +55,15 @@ impl Host {
 
     /// Looks at the definition in libvirt, if the host has a reason.
     fn look(&mut self) -> Option<Next> {
+        self.assign();
+        self.definitions.next(|_| true)?;
+        Some(self.definitions.answered(Reply::Answer(Ok(Answer::Definition(self.libvirt.clone()))), |_| false))
+    }
+
+    fn assign(&mut self) {
         let services = [self.assigned.clone()].into_iter().collect();
         let assignments = Assignments { services, definitions_settled: self.settled, ..Assignments::default() };
         self.definitions.assign(Arc::new(assignments));
-        self.definitions.next(|_| true)?;
-        Some(self.definitions.answered(Reply::Answer(Ok(Answer::Definition(self.libvirt.clone()))), |_| false))
     }
 
     /// What the host does about its definitions until nothing is left, in words.

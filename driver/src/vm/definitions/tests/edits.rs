@@ -86,6 +86,17 @@ fn an_edit_becomes_the_next_version_and_is_not_written_back() {
 }
 
 #[test]
+fn an_adopted_edit_is_no_conflict_if_the_next_version_comes_before_libvirt_answers() {
+    let mut host = adopting();
+    host.defined(written(2));
+    assert!(matches!(host.look(), Some(Next::Report(EntryPayload::Edited { .. }))));
+    host.new_version(written(2));
+    host.assign();
+    host.new_version(xml(3));
+    assert_eq!(host.does(), ["defines 3"]);
+}
+
+#[test]
 fn an_edit_that_follows_before_the_cluster_has_the_first_one_is_adopted_too() {
     for second in [3, 1] {
         let mut host = adopting();
