@@ -7,6 +7,7 @@
 //! Only the domain's own paths are looked up, each with a timeout, so the storage of another VM cannot delay a start.
 
 use super::context::{Context, Session};
+use super::definition::live_xml;
 use super::disks::with_present_chains;
 use super::faults::failed;
 use crate::direct_read::read_block;
@@ -45,7 +46,7 @@ pub(super) fn of_running(session: &Session<'_>, xml: &str) -> Option<DiskClaims>
 pub(super) fn in_use(context: &Context, open_call: &Arc<OpenCall>, names: &[String]) -> Result<Answer, Fault> {
     let (session, mut found) = (context.session(open_call)?, BTreeMap::new());
     for name in names {
-        let live = session.look_up(name, |domain| domain.id().map(|_| domain.xml_desc(0)).transpose())?.flatten();
+        let live = session.look_up(name, |domain| live_xml(&domain))?.flatten();
         let claims = live.map_or(Some(DiskClaims::default()), |xml| of_running(&session, &xml));
         found.extend(claims.map(|claims| (name.clone(), claims)));
     }

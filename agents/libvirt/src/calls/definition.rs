@@ -31,12 +31,7 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
         // can lose events, and an earlier read may have failed.
         local_state.watch_and_report(name);
     }
-    let read = || {
-        let definition = definition(&domain)?;
-        // Only the XML without flags includes block jobs.
-        let live = definition.running.is_some().then(|| domain.xml_desc(0)).transpose()?;
-        Ok((definition, live))
-    };
+    let read = || with_live_xml(&domain);
     // A transient domain that has stopped meanwhile no longer exists in libvirt.
     let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
@@ -61,6 +56,27 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
         definition.cpu = session.ask("reading the CPU model", |connect| Ok(context.guest_models.of(connect, &live)))?;
     }
     Ok(Answer::Definition(definition))
+}
+
+/// The definitions of a domain and, if it is running, its XML without flags, which alone includes block jobs.
+fn with_live_xml(domain: &Domain) -> Result<(DomainDefinition, Option<String>), Error> {
+    let mut definition = definition(domain)?;
+    let live = if definition.running.is_some() { live_xml(domain)? } else { None };
+    if live.is_none() {
+        definition.running = None;
+    }
+    Ok((definition, live))
+}
+
+/// The XML of a running domain, or `None` unless it has been running since it was looked up or started.
+///
+/// Once a domain has stopped, libvirt answers the same call with the definition for its next start. An edit there would
+/// look like a switch of the guest to another image. Only the XML of a running domain has an ID, which is new for each run.
+pub(super) fn live_xml(domain: &Domain) -> Result<Option<String>, Error> {
+    let Some(id) = domain.id() else { return Ok(None) };
+    let xml = domain.xml_desc(0)?;
+    let is_of_this_run = xml.lines().next().is_some_and(|root| root.contains(&format!(" id='{id}'")));
+    Ok(is_of_this_run.then_some(xml))
 }
 
 /// Reads the persistent and the live definition of a domain. First removes a managed save image that is older than the
@@ -222,5 +238,34 @@ fn undefine_keeping_state(domain: &Domain, extra_flags: u32) -> Result<(), Error
             domain.undefine_flags(keep).or_else(|_| domain.undefine())
         }
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_edit_of_a_domain_that_stops_is_not_taken_for_its_running_definition() -> Result<(), Error> {
+        let connect = Connect::open(Some("test:///default"))?;
+        let xml = |title: &str| {
+            format!(
+                "<domain type='test'><name>stops</name><uuid>0b1e5c52-7d0c-4e0a-9d53-6f4f3e1c2a10</uuid>\
+                 <title>{title}</title><memory>8192</memory><os><type>hvm</type></os></domain>"
+            )
+        };
+        connect.define_domain_xml(&xml("running"))?.create()?;
+        let edited = connect.define_domain_xml(&xml("edited"))?;
+        let domain = connect.lookup_domain_by_name("stops")?;
+        let (definition, live) = with_live_xml(&domain)?;
+        assert!(definition.running.is_some() && live.is_some_and(|xml| xml.contains("<title>running")));
+
+        edited.destroy()?;
+        assert_eq!(live_xml(&domain)?, None);
+        edited.create()?;
+        let (definition, live) = with_live_xml(&domain)?;
+        assert_eq!((definition.running, live), (None, None), "the answers may be about two runs");
+        edited.destroy()?;
+        edited.undefine()
     }
 }

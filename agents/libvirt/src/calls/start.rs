@@ -251,7 +251,7 @@ fn create(
         Ok(domain) => open_call.in_libvirt("starting the domain", || {
             let booted = disks.boot_with_disk_watchdog(|| boot(&domain, vm.local_state.resumes))?;
             if booted.is_ok()
-                && let Ok(live) = domain.xml_desc(0)
+                && let Ok(Some(live)) = definition::live_xml(&domain)
             {
                 context.note_writer.observe(connection.connect(), &live);
             }
