@@ -37,7 +37,7 @@ fn suite(name: &'static str) -> Suite<Cluster> {
 fn ready(cluster: &Cluster) -> Result<()> {
     cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE)?;
     ["a", "fast", "tied", "large"].iter().for_each(|vm| cluster.watch.migrating(vm));
-    let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system" reserve_percent="5"><placement />|"#;
+    let settings = r#"s|<rm>|<rm migration_uri="qemu+tcp://%s/system"><placement />|"#;
     cluster.configure(cluster.host("h1")?, settings)
 }
 
@@ -109,7 +109,8 @@ fn huge_pages(cluster: &Cluster) -> Result<()> {
     define(cluster, host, ("huge", 9), "s|<features>|<memoryBacking><hugepages/></memoryBacking>&|")?;
     says(host, "belay vm add huge autostart=0 --yes", 0, &[])?;
     says(host, "belay vm check huge", 3, &["the VM needs 32 MiB in huge pages of 2 MiB, but the host has 0 MiB"])?;
-    says(host, "! belay enable huge", 0, &["h1 has 0 of 32 MiB free in huge pages of 2 MiB"])?;
+    // A libvirt hook could allocate the pages, so the start is tried, and fails in libvirt.
+    says(host, "! belay enable huge", 0, &["internal error"])?;
     says(host, "belay disable huge && belay migrate a --to h1", 0, &[])?;
 
     // All memory of the two other hosts is in huge pages now.
