@@ -34,6 +34,7 @@ mod interrupted_starts;
 mod left_images;
 mod link;
 mod lister;
+mod live_xml;
 mod local_state;
 mod log;
 mod lookup;

@@ -7,11 +7,11 @@
 //! Only the domain's own paths are looked up, each with a timeout, so the storage of another VM cannot delay a start.
 
 use super::context::{Context, Session};
-use super::definition::live_xml;
 use super::disks::with_present_chains;
 use super::faults::failed;
 use crate::direct_read::read_block;
 use crate::dispatcher::OpenCall;
+use crate::live_xml::live_xml;
 use crate::paths::StorageProber;
 use crate::qcow2::{IMAGES_MAX, header};
 use crate::same_storage::{image_id, path_id};

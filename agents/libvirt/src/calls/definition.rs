@@ -4,6 +4,7 @@ use super::context::{Context, FoundSwitch};
 use super::faults::{failed, refused, unless_missing};
 use super::{claims, disks, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
+use crate::live_xml::live_xml;
 use crate::native;
 use belay_config::definition::{VmDefinition, portable, portable_running, with_switch};
 use belay_proto::DefinitionText;
@@ -66,17 +67,6 @@ fn with_live_xml(domain: &Domain) -> Result<(DomainDefinition, Option<String>), 
         definition.running = None;
     }
     Ok((definition, live))
-}
-
-/// The XML of a running domain, or `None` unless it has been running since it was looked up or started.
-///
-/// Once a domain has stopped, libvirt answers the same call with the definition for its next start. An edit there would
-/// look like a switch of the guest to another image. Only the XML of a running domain has an ID, which is new for each run.
-pub(super) fn live_xml(domain: &Domain) -> Result<Option<String>, Error> {
-    let Some(id) = domain.id() else { return Ok(None) };
-    let xml = domain.xml_desc(0)?;
-    let is_of_this_run = xml.lines().next().is_some_and(|root| root.contains(&format!(" id='{id}'")));
-    Ok(is_of_this_run.then_some(xml))
 }
 
 /// Reads the persistent and the live definition of a domain. First removes a managed save image that is older than the

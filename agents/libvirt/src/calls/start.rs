@@ -22,6 +22,7 @@ use super::start_disks::StartDisks;
 use super::{claims, definition, disks, needs, switches, witness};
 use crate::dispatcher::OpenCall;
 use crate::left_images::check::refuse_outdated;
+use crate::live_xml::live_xml;
 use crate::log::log;
 use crate::{lookup, native};
 use belay_config::definition::{Disk, Drive, VmDefinition};
@@ -251,7 +252,7 @@ fn create(
         Ok(domain) => open_call.in_libvirt("starting the domain", || {
             let booted = disks.boot_with_disk_watchdog(|| boot(&domain, vm.local_state.resumes))?;
             if booted.is_ok()
-                && let Ok(Some(live)) = definition::live_xml(&domain)
+                && let Ok(Some(live)) = live_xml(&domain)
             {
                 context.note_writer.observe(connection.connect(), &live);
             }
