@@ -1,7 +1,8 @@
 //! Reads the XML of a running domain.
 //!
-//! Once a domain has stopped, libvirt answers the same call with the definition for its next start. An edit there would
-//! look like a switch of the guest to another image. Only the XML of a running domain has an ID, which is new for each run.
+//! If a domain has just stopped, `virDomainGetXMLDesc` returns its persistent definition instead. An edit of a disk there
+//! would look as if the guest had switched to another image. Only the live XML has the domain's ID, which is new for each
+//! run.
 
 use virt::domain::Domain;
 use virt::error::Error;

@@ -32,9 +32,9 @@ pub(super) fn read(context: &Context, open_call: &Arc<OpenCall>, name: &str) -> 
         // can lose events, and an earlier read may have failed.
         local_state.watch_and_report(name);
     }
-    let read = || with_live_xml(&domain);
     // A transient domain that has stopped meanwhile no longer exists in libvirt.
-    let read = session.ask("reading the definition", |_| unless_missing(read(), ErrorNumber::NoDomain))?;
+    let read =
+        session.ask("reading the definition", |_| unless_missing(with_live_xml(&domain), ErrorNumber::NoDomain))?;
     let (mut definition, live) = read.unwrap_or_default();
     if let Some(mut live) = live {
         let found = switches::find(&session, name, &domain, &live)?;
