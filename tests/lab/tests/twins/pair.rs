@@ -49,10 +49,7 @@ impl<'a> Pair<'a> {
 
     fn configure(&self, command: &str) -> Result<()> {
         let _alone = release().map(|_| CONFIGURATION.lock().unwrap_or_else(PoisonError::into_inner));
-        // Many pairs at once overload a slow machine. The daemon then misses its deadline, and asks to try again.
-        let is_too_slow = |error: &anyhow::Error| error.to_string().contains("the daemon did not answer within");
-        let answered = || Some(self.must(PROTECTED, command)).filter(|said| !said.as_ref().is_err_and(is_too_slow));
-        until("the daemon answers", PATIENCE, answered)?.0.map(drop)
+        self.must(PROTECTED, command).map(drop)
     }
 
     fn boots(&self, which: usize) -> Vec<writes::Boot> {
