@@ -14,6 +14,7 @@ use libtest_mimic::{Arguments, Trial};
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -122,12 +123,20 @@ impl<S: 'static> Suite<S> {
         let test = |prefix: &str, position: usize| {
             let (title, shared) = (format!("{prefix}{}", suite.name), Arc::clone(&suite));
             let name = format!("{title}/{}", suite.scenes[position].name);
-            let run = move || Ok(shared.run(&title, position).inspect_err(|error| eprintln!("{error:#}"))?);
+            // The error ends the scene's output, because the journals that a lab prints would bury it.
+            let run = move || Ok(shared.run_caught(&title, position).inspect_err(|error| eprintln!("{error:#}"))?);
             Trial::test(name, run).with_ignored_flag(suite.ignored)
         };
         let all = 0..suite.scenes.len();
         let own = all.clone().filter(|&position| suite.scenes[position].also_on_own_system);
         all.map(|position| test("", position)).chain(own.map(|position| test(OWN, position))).collect()
+    }
+
+    fn run_caught(&self, title: &str, position: usize) -> Result<()> {
+        catch_unwind(AssertUnwindSafe(|| self.run(title, position))).unwrap_or_else(|panic| match panic.downcast() {
+            Ok(message) => Err(anyhow::Error::msg::<String>(*message)),
+            Err(other) => resume_unwind(other),
+        })
     }
 
     /// `title` is the name of the suite, with the prefix of the system.
@@ -148,7 +157,7 @@ impl<S: 'static> Suite<S> {
         if let Err(error) = ready.and_then(play) {
             eprintln!("{error:#}");
             // Panic instead of returning the error, because a lab saves its journals when it is dropped during a panic.
-            std::panic::resume_unwind(Box::new(format!("{error:#}")));
+            resume_unwind(Box::new(format!("{error:#}")));
         }
         KEPT.set(Some(Kept { suite: title.into(), shared, next: position + 1 }));
         Ok(())
@@ -194,7 +203,6 @@ pub fn main(mut tests: Vec<Trial>) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::panic::{AssertUnwindSafe, catch_unwind};
 
     thread_local!(static PLAYED: RefCell<String> = const { RefCell::new(String::new()) });
 
