@@ -50,7 +50,7 @@ pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
 pub use huge_pages::uses_memfd;
 pub use image::{Switch, disk_with_alias, with_switch};
-pub use layout::is_same_xml;
+pub use layout::{differ_only_in_tpm_profile, is_same_xml};
 pub use media::{temporary_media, with_drives_of};
 pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};

@@ -7,11 +7,24 @@ use roxmltree::Node;
 /// Whether two definitions differ at most in white space, quotes, and an order of devices that means nothing.
 #[must_use]
 pub fn is_same_xml(one: &str, other: &str) -> bool {
+    is_same_without(one, other, |_| false)
+}
+
+/// Like [`is_same_xml`], but also ignores the `<profile>` of a TPM.
+#[must_use]
+pub fn differ_only_in_tpm_profile(one: &str, other: &str) -> bool {
+    is_same_without(one, other, |node| {
+        node.has_tag_name("profile") && node.ancestors().any(|outer| outer.has_tag_name("tpm"))
+    })
+}
+
+/// Compares two definitions without the elements of devices that are `ignored`.
+fn is_same_without(one: &str, other: &str, ignored: fn(Node<'_, '_>) -> bool) -> bool {
     if one == other {
         return true;
     }
     let (Ok(one), Ok(other)) = (parse_xml(one), parse_xml(other)) else { return false };
-    parts(one.root_element()) == parts(other.root_element())
+    parts(one.root_element(), ignored) == parts(other.root_element(), ignored)
 }
 
 /// An element without its children, at a depth below the part to which it belongs.
@@ -34,12 +47,13 @@ impl<'a> Element<'a> {
 }
 
 /// The domain without its devices, and each device.
-fn parts<'a>(domain: Node<'a, 'a>) -> (Vec<Element<'a>>, Vec<Vec<Element<'a>>>) {
+fn parts<'a>(domain: Node<'a, 'a>, ignored: fn(Node<'_, '_>) -> bool) -> (Vec<Element<'a>>, Vec<Vec<Element<'a>>>) {
     let (mut rest, mut devices) = (vec![Element::of((0, domain))], Vec::<Vec<_>>::new());
     for part in domain.children().filter(Node::is_element) {
         if part.has_tag_name("devices") {
             let all = part.children().filter(Node::is_element);
-            devices.extend(all.map(|device| with_levels(device).map(Element::of).collect()));
+            let elements = |device| with_levels(device).filter(|(_, node)| !ignored(*node)).map(Element::of).collect();
+            devices.extend(all.map(elements));
         } else {
             rest.extend(with_levels(part).map(Element::of));
         }
@@ -67,5 +81,14 @@ mod tests {
         assert!(!is_same("<interface a='1'/><interface/>", "<interface/><interface a='1'/>"));
         assert!(!is_same("<emulator>/a</emulator>", "<emulator>/b</emulator>"));
         assert!(!is_same("<disk><driver/></disk>", "<disk><driver cache='none'/></disk>"));
+    }
+
+    #[test]
+    fn the_profile_that_libvirt_adds_to_a_tpm_can_be_ignored() {
+        let domain = |backend: &str| format!("<domain><devices><tpm>{backend}</tpm></devices></domain>");
+        let (new, started) = ("<backend version='2.0'/>", "<backend version='2.0'> <profile name='v1'/> </backend>");
+        assert!(differ_only_in_tpm_profile(&domain(new), &domain(started)));
+        assert!(!is_same_xml(&domain(new), &domain(started)));
+        assert!(!differ_only_in_tpm_profile(&domain("<backend version='1.2'/>"), &domain(started)));
     }
 }

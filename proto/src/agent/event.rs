@@ -114,7 +114,7 @@ pub enum AgentEvent {
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         other_files: BTreeMap<DomainName, String>,
     },
-    /// A start has replaced libvirt's definition of the domain with a different one.
+    /// A start or a `Define` has replaced libvirt's definition of the domain.
     ///
     /// The event precedes the answer, even if the start fails. Once the domain is running, it is sent with the current
     /// text in both fields, because libvirt can add to the definition during the start.
@@ -123,7 +123,7 @@ pub enum AgentEvent {
         name: String,
         /// The previous definition, as libvirt prints it.
         before: DefinitionText,
-        /// The current definition, as libvirt prints it.
+        /// The new definition, as libvirt prints it. If someone has edited it already, the text that libvirt was given.
         now: DefinitionText,
     },
     /// The domain is defined in libvirt, or its definition or its devices changed. The agent sends it for each defined

@@ -6,7 +6,7 @@ use super::{claims, disks, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
 use crate::live_xml::live_xml;
 use crate::native;
-use belay_config::definition::{VmDefinition, portable, portable_running, with_switch};
+use belay_config::definition::{VmDefinition, differ_only_in_tpm_profile, portable, portable_running, with_switch};
 use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -138,7 +138,7 @@ pub(super) fn define(
         if replaces.is_some() && persistent(connect, name)?.is_some_and(|(_, now)| Some(&*now) != replaces) {
             return Ok(false);
         }
-        report(context, name, &define_without_autostart(connect, xml)?, None);
+        OwnDefinition::define(context, connect, name, xml, None)?;
         Ok(true)
     })?;
     if !is_defined {
@@ -152,14 +152,58 @@ pub(super) fn define(
     Ok(Answer::Defined)
 }
 
-/// Sends libvirt's current definition to the daemon in a `Replaced` event, unless it equals `before`.
-pub(super) fn report(context: &Context, name: &str, domain: &Domain, before: Option<&str>) {
-    if let Ok(now) = for_next_start(domain)
-        && before != Some(now.as_str())
-    {
-        let before = before.unwrap_or(&now).into();
-        context.domains.send(AgentEvent::Replaced { name: name.to_owned(), before, now: now.into() });
+/// A definition that the agent has given to libvirt, and whose rendering it reports in `Replaced` events.
+///
+/// The daemon takes any difference from that rendering for an edit. libvirt cannot define and read in one step, and an edit
+/// in between would be lost as part of the rendering. So the agent counts how often libvirt saves the definition.
+pub(super) struct OwnDefinition<'a> {
+    pub(super) domain: Domain,
+    context: &'a Context,
+    name: &'a str,
+    writes_before: Option<u64>,
+    reported: Option<String>,
+}
+
+impl<'a> OwnDefinition<'a> {
+    /// Defines the domain. The event includes the definition `before`, which may be the only copy of a recent edit.
+    pub(super) fn define(
+        context: &'a Context,
+        connect: &Connect,
+        name: &'a str,
+        xml: &str,
+        before: Option<&str>,
+    ) -> Result<Self, Error> {
+        let writes_before = writes(context, name);
+        let domain = define_without_autostart(connect, xml)?;
+        let rendered = for_next_start(&domain).ok();
+        let mut own = Self { domain, context, name, writes_before, reported: None };
+        // An edit differs from the text that libvirt was given, too.
+        own.reported = if own.was_saved_again() { Some(xml.to_owned()) } else { rendered };
+        own.reported.iter().for_each(|now| own.send(before.unwrap_or(now), now));
+        Ok(own)
     }
+
+    /// Reports the rendering once more after a start, unless it includes an edit. With a new TPM, libvirt 10.10 and later
+    /// save its profile by themselves.
+    pub(super) fn report_after_start(&self) {
+        let Ok(now) = for_next_start(&self.domain) else { return };
+        if !self.was_saved_again() || self.reported.as_ref().is_some_and(|own| differ_only_in_tpm_profile(own, &now)) {
+            self.send(&now, &now);
+        }
+    }
+
+    fn was_saved_again(&self) -> bool {
+        self.writes_before.zip(writes(self.context, self.name)).is_some_and(|(before, now)| now > before + 1)
+    }
+
+    fn send(&self, before: &str, now: &str) {
+        let name = self.name.to_owned();
+        self.context.domains.send(AgentEvent::Replaced { name, before: before.into(), now: now.into() });
+    }
+}
+
+fn writes(context: &Context, name: &str) -> Option<u64> {
+    context.domains.local_state.as_ref()?.writes_of_definition(name)
 }
 
 /// The UUID and the persistent definition of a domain. `None` if it is transient or unknown.

@@ -17,6 +17,7 @@
 //! resumed only if the cluster knows that the guest has not run elsewhere since (`resumes`).
 
 use super::context::{Active, Context, Session};
+use super::definition::OwnDefinition;
 use super::faults::{failed, refused, unless_missing};
 use super::start_disks::StartDisks;
 use super::{claims, definition, disks, needs, switches, witness};
@@ -249,14 +250,14 @@ fn create(
     let created = match define(session, vm)? {
         // A separate `in_libvirt` checks the deadline again. If it passed while the domain was being defined, another
         // host may be starting it by now.
-        Ok(domain) => open_call.in_libvirt("starting the domain", || {
-            let booted = disks.boot_with_disk_watchdog(|| boot(&domain, vm.local_state.resumes))?;
+        Ok(own) => open_call.in_libvirt("starting the domain", || {
+            let booted = disks.boot_with_disk_watchdog(|| boot(&own.domain, vm.local_state.resumes))?;
             if booted.is_ok()
-                && let Ok(Some(live)) = live_xml(&domain)
+                && let Ok(Some(live)) = live_xml(&own.domain)
             {
                 context.note_writer.observe(connection.connect(), &live);
             }
-            Ok(booted.inspect(|_| definition::report(context, name, &domain, None)))
+            Ok(booted.inspect(|_| own.report_after_start()))
         })??,
         Err(error) => Err(error),
     };
@@ -303,7 +304,7 @@ pub(super) fn report_failed_start(context: &Context, name: &str, xml: &str, erro
 }
 
 /// Defines the domain, with the newest disks that libvirt knows.
-fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, Fault> {
+fn define<'a>(session: &Session<'a>, vm: &Vm<'a>) -> Result<Result<OwnDefinition<'a>, Error>, Fault> {
     let (context, open_call, connect) = (session.context, session.open_call, session.connection.connect());
     let known = open_call.in_libvirt("reading the definition", || definition::persistent(connect, vm.name))?;
     let (mut xml, known) = match known {
@@ -322,15 +323,8 @@ fn define(session: &Session<'_>, vm: &Vm<'_>) -> Result<Result<Domain, Error>, F
         }
     }
     let xml = disks::with_present_chains(&context.paths, &xml).unwrap_or(xml);
-    open_call.in_libvirt("defining the domain", || {
-        let domain = definition::define_without_autostart(connect, &xml)?;
-        if let Some((_, before)) = &known {
-            // Send the overwritten definition to the daemon. It may be the only copy of a change that an administrator
-            // made a moment ago.
-            definition::report(context, vm.name, &domain, Some(before));
-        }
-        Ok(domain)
-    })
+    let before = known.as_ref().map(|(_, before)| before.as_str());
+    open_call.in_libvirt("defining the domain", || OwnDefinition::define(context, connect, vm.name, &xml, before))
 }
 
 /// Starts the domain and returns its UUID. Unless `resumes` is set, discards a managed save image, whose memory may be

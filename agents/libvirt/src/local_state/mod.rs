@@ -26,6 +26,7 @@ pub(crate) mod metadata;
 mod reading;
 mod restore;
 mod tpm_file;
+mod writes;
 
 pub(crate) use folders::definition_in;
 
@@ -48,6 +49,7 @@ use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, TryLockError, mpsc};
 use std::time::{Duration, Instant};
+use writes::Writes;
 
 /// In bytes. That is far more than a definition needs, because other programs write meanwhile.
 const ROOM_FOR_DEFINITION: u64 = 1 << 20;
@@ -69,6 +71,8 @@ pub(crate) struct LocalStateFiles {
     output: Arc<Output>,
     /// Not set if inotify does not work.
     watch: OnceLock<Arc<FileWatch>>,
+    /// `None` in that case too.
+    writes: Option<Writes>,
     domains: Mutex<BTreeMap<String, Arc<Mutex<Known>>>>,
 }
 
@@ -93,7 +97,8 @@ impl LocalStateFiles {
     /// Begins to watch libvirt's files. `None` for a hypervisor without files on this machine.
     pub(crate) fn start(uri: &str, paths: StorageProber, output: Arc<Output>) -> Option<Arc<Self>> {
         let folders = Folders::of(uri)?;
-        let this = Arc::new(Self { folders, paths, output, watch: OnceLock::new(), domains: Mutex::default() });
+        let (watch, writes) = (OnceLock::new(), Writes::new());
+        let this = Arc::new(Self { folders, paths, output, watch, writes, domains: Mutex::default() });
         let (changes, changed) = mpsc::channel::<PathBuf>();
         let (watcher, reader, mut disks) = (Arc::clone(&this), Arc::clone(&this), SeenDisks::default());
         let watch = FileWatch::start(move |path| {
@@ -324,6 +329,11 @@ impl LocalStateFiles {
     pub(crate) fn report_snapshots_and_checkpoints(&self, name: &str) {
         self.report_metadata(name, Part::Snapshots);
         self.report_metadata(name, Part::Checkpoints);
+    }
+
+    /// A number that grows by one each time that libvirt saves the definition of this domain.
+    pub(crate) fn writes_of_definition(&self, name: &str) -> Option<u64> {
+        Some(self.writes.as_ref()?.count(&self.folders.defined, name))
     }
 
     /// libvirt's directory for definitions, if that has no room for another one.

@@ -1,6 +1,6 @@
 //! Definitions that libvirt keeps beyond the end of a domain.
 
-use crate::agent::{Agent, stop};
+use crate::agent::{Agent, PATIENCE, stop};
 use crate::embedded::Embedded;
 use crate::guest::{Guest, definition, with_disk};
 use crate::libvirtd::{Host, path};
@@ -75,6 +75,38 @@ fn a_domain_stays_defined_on_its_host_without_starting_with_it() {
     agent.call(stop("web1", 0, true)).expect("it stops");
     let kept = read(&mut agent);
     assert!(kept.persistent.is_some() && kept.running.is_none() && !kept.autostart, "{kept:?}");
+}
+
+#[test]
+fn an_edit_during_a_call_is_not_reported_as_part_of_the_agents_own_definition() {
+    let hypervisor = Embedded::new();
+    let host = Host::new(&hypervisor, "belay-a");
+    let mut agent = host.agent();
+    let xml = |memory: &str| DefinitionText::from(hypervisor.definition("web1", Guest::Idle).replace(">32<", memory));
+    let start = |xml| CallKind::Start { name: "web1".into(), xml, local_state: LocalState::default() };
+    let own_definition = |agent: &Agent| {
+        let replaced = |event| if let AgentEvent::Replaced { now, .. } = event { Some(now) } else { None };
+        agent.events().into_iter().filter_map(replaced).next_back().expect("the agent reports its definition")
+    };
+    define(&mut agent, &xml(">32<"));
+    assert_eq!(Some(own_definition(&agent)), read(&mut agent).persistent, "without an edit");
+
+    for (call, command, sign) in [
+        (CallKind::Define { name: "web1".into(), xml: xml(">48<"), replaces: None }, "dumpxml", ">49152<"),
+        (start(xml(">64<")), "dumpxml", ">65536<"),
+        (start(xml(">64<")), "domstate", "running"),
+    ] {
+        let id = host.interrupt(
+            &mut agent,
+            |agent| agent.send(call, PATIENCE),
+            || host.virsh(&[command, "web1"]).contains(sign),
+            || drop(host.virsh(&["desc", "web1", "--config", "--title", "shop"])),
+        );
+        agent.answer(id).expect("the call succeeds");
+        assert!(read(&mut agent).persistent.is_some_and(|text| text.contains("shop")), "{sign}");
+        assert!(!own_definition(&agent).contains("shop"), "{sign}");
+        agent.call(stop("web1", 0, true)).expect("it stops");
+    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Against a real libvirtd that is killed, stopped and restarted, and between two of them. Each has a mount namespace
 //! of its own, so that it shares nothing with the machine's libvirtd or with another test's.
 
-use crate::agent::{Agent, PATIENCE, gone, stop};
+use crate::agent::{Agent, PATIENCE, gone, stop, wait_until};
 use crate::embedded::{Embedded, kill};
 use crate::guest::Guest;
 use belay_proto::agent::{AgentEvent, Answer, CallKind, DomainState, FaultKind, Witness};
@@ -96,6 +96,31 @@ impl Host {
 
     fn signal(&self, signal: &str) {
         kill(self.daemon.as_ref().expect("it runs").id(), signal);
+    }
+
+    /// Lets the agent and libvirtd run in turns until `has_arrived` holds, and then calls `interfere` before the agent
+    /// gets a further answer. `begin` sends the agent's call.
+    pub(crate) fn interrupt<T>(
+        &self,
+        agent: &mut Agent,
+        begin: impl FnOnce(&mut Agent) -> T,
+        has_arrived: impl Fn() -> bool,
+        interfere: impl FnOnce(),
+    ) -> T {
+        let pid = agent.process.id();
+        kill(pid, "STOP");
+        let begun = begin(agent);
+        wait_until("progress of the call", || {
+            self.signal("STOP");
+            kill(pid, "CONT");
+            thread::sleep(Duration::from_millis(20));
+            kill(pid, "STOP");
+            self.signal("CONT");
+            has_arrived()
+        });
+        interfere();
+        kill(pid, "CONT");
+        begun
     }
 
     pub(crate) fn kill_daemon(&mut self) {

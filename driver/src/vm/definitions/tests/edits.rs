@@ -97,6 +97,17 @@ fn an_adopted_edit_is_no_conflict_if_the_next_version_comes_before_libvirt_answe
 }
 
 #[test]
+fn an_edit_before_the_agent_could_read_its_definition_back_is_adopted() {
+    let mut host = adopting();
+    host.new_version(xml(2));
+    let Some(Next::Call(call @ CallKind::Define { .. })) = host.look() else { panic!("no Define") };
+    assert_eq!(host.definitions.replaced("web1", &xml(2), &xml(2)), None);
+    host.carry_out(call);
+    host.defined(written(3));
+    assert_eq!(host.does(), ["adopts 3"]);
+}
+
+#[test]
 fn an_edit_that_follows_before_the_cluster_has_the_first_one_is_adopted_too() {
     for second in [3, 1] {
         let mut host = adopting();
