@@ -95,8 +95,9 @@ impl Image {
         }
         let path = path_of(&file);
         acl::grant(&path, self.owner.0, found.stx_mode).or_else(|error| {
-            // With `root_squash` root cannot change the owner either, so libvirt cannot take the image.
-            match chown(&path, Some(found.stx_uid), None) {
+            // With `root_squash` root cannot change the owner either, so libvirt cannot take the image. The group is
+            // set too, or libvirt's change at this moment would leave a mixed owner that `take_back` does not repair.
+            match chown(&path, Some(found.stx_uid), Some(found.stx_gid)) {
                 Err(refused) if refused.kind() == io::ErrorKind::PermissionDenied => Ok(()),
                 _ => Err(error),
             }
