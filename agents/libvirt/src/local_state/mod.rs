@@ -61,8 +61,9 @@ const DEFINITION_QUIET: Duration = Duration::from_millis(5);
 const QUIET: Duration = Duration::from_millis(100);
 /// The debounce time for UEFI variables, which the firmware rewrites many times during a boot.
 const FIRMWARE_QUIET: Duration = Duration::from_secs(1);
-/// How long `lock_with_timeout` waits for a read that is in progress.
-const READ_WITHIN: Duration = Duration::from_millis(100);
+/// How long `lock_with_timeout` waits for a read that is in progress. After that, a domain may restart on another host
+/// without its last changes, so it has to suffice on an overloaded host.
+const READ_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct LocalStateFiles {
@@ -374,8 +375,8 @@ impl LocalStateFiles {
     }
 }
 
-/// Locks a mutex with a timeout. Its holder may be reading from hung storage, which must not delay the events about
-/// this domain and others.
+/// Locks a mutex with a timeout. Its holder may be reading from hung storage, which must not hold up the events about
+/// this domain and others for long.
 fn lock_with_timeout<T>(mutex: &Mutex<T>) -> Option<MutexGuard<'_, T>> {
     let until = Instant::now() + READ_WITHIN;
     loop {

@@ -8,6 +8,7 @@ use belay_proto::agent::{AgentEvent, Answer, CallKind, Fault, FaultKind};
 use belay_proto::local_state::{LocalState, LocalStateItem, Part};
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
@@ -80,6 +81,9 @@ fn the_last_variables_of_the_firmware_are_told_before_the_end_of_the_domain() {
     let pid = agent.start_domain("web1", &with_firmware(&first));
     let new = carried(&mut agent, Part::Variables);
     assert_ne!(carried(&mut agent, Part::Variables), new, "the firmware writes them at its first boot");
+    // On a fast machine the firmware has finished by now, so this is the write that has not been reported.
+    let file = fs::OpenOptions::new().write(true).open(variables(&first));
+    file.and_then(|mut file| file.write_all(b"last")).expect("a file");
     kill(pid, "KILL");
     agent.expect("end", gone);
     let told = agent.events().into_iter().take_while(|event| gone(event).is_none()).filter_map(|event| match event {
