@@ -117,7 +117,8 @@ pub enum AgentEvent {
     /// A start or a `Define` has replaced libvirt's definition of the domain.
     ///
     /// The event precedes the answer, even if the start fails. Once the domain is running, it is sent with the current
-    /// text in both fields, because libvirt can add to the definition during the start.
+    /// text in both fields, because libvirt can add to the definition during the start. That second event is left out
+    /// if someone has edited the definition meanwhile.
     Replaced {
         /// The domain's name.
         name: String,

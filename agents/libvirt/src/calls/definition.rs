@@ -177,7 +177,7 @@ impl<'a> OwnDefinition<'a> {
         let domain = define_without_autostart(connect, xml)?;
         let rendered = for_next_start(&domain).ok();
         let mut own = Self { domain, context, name, writes_before, reported: None };
-        // An edit differs from the text that libvirt was given, too.
+        // The rendering may include an edit. Report the given text instead, so that the daemon sees the difference.
         own.reported = if own.was_saved_again() { Some(xml.to_owned()) } else { rendered };
         own.reported.iter().for_each(|now| own.send(before.unwrap_or(now), now));
         Ok(own)

@@ -72,7 +72,7 @@ pub(crate) struct LocalStateFiles {
     output: Arc<Output>,
     /// Not set if inotify does not work.
     watch: OnceLock<Arc<FileWatch>>,
-    /// `None` in that case too.
+    /// `None` if inotify does not work.
     writes: Option<Writes>,
     domains: Mutex<BTreeMap<String, Arc<Mutex<Known>>>>,
 }
