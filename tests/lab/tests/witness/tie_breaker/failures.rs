@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
 use belay_lab::guest::SHARED;
 use belay_lab::until;
+use serde_json::Value;
 use std::time::Instant;
 
 pub(super) fn splits(cluster: &Cluster) -> Result<()> {
@@ -87,9 +88,12 @@ pub(super) fn killed_winner(cluster: &Cluster) -> Result<()> {
 pub(super) fn corosync_crashes(cluster: &Cluster) -> Result<()> {
     for host in hosts(cluster)? {
         let boot_id = || host.must("cat /proc/sys/kernel/random/boot_id");
-        let before = boot_id()?;
+        let term = || serde_json::from_str::<Value>(&host.must("belay status --json").ok()?).ok()?["term"].as_u64();
+        let (before, old_term) = (boot_id()?, term().context("the status has no term")?);
         host.must("systemctl kill --kill-whom=main --signal=ABRT corosync")?;
         shows(host, "systemctl show --property=NRestarts corosync", "=1")?;
+        // Until the daemon notices the crash, it still shows the old, settled cluster.
+        until("the host has rejoined", PATIENCE, || term().filter(|term| *term > old_term))?;
         settled(cluster)?;
         ensure!(boot_id()? == before, "{} has booted", host.name);
     }
