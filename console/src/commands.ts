@@ -37,8 +37,7 @@ export const isSecret = (name: string) =>
 export function run(command: string[], { asRoot, input, environ = [], onOutput }: Options = {}): Running {
   // Cockpit gives the process a socket as standard input, which cannot be opened as /dev/stdin. A pipe can.
   const line = input === undefined ? command : ["sh", "-c", 'cat | "$@"', "sh", ...command];
-  // The session may inherit BELAY_COMPAT from /etc/environment, which would turn the warnings of `maintenance` into success.
-  const options = { err: "out" as const, environ: ["LC_ALL=C.UTF-8", "BELAY_COMPAT=0.3", ...environ] };
+  const options = { err: "out" as const, environ: ["LC_ALL=C.UTF-8", ...environ] };
   const process: Process = cockpit.spawn(line, asRoot ? { ...options, superuser: "try" } : options);
   let output = "";
   process.stream((text) => {

@@ -24,7 +24,7 @@ use crate::shared::daemon::connect;
 use crate::shared::network::Network;
 use crate::shared::paths::corosync_conf;
 use crate::shared::submit::new_id;
-use crate::shared::{compat, names};
+use crate::shared::names;
 use belay_config::edit::{Edit, Subject};
 use belay_config::model::WatchdogUse;
 use belay_config::{Cluster, corosync};
@@ -118,7 +118,7 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
         console.print_now(&text)?;
         // With `--json`, print only the first code. Scripts parse the whole output as one value, so a second line would
         // break them.
-        if number == 0 && !compat::wants_0_2()? {
+        if number == 0 {
             let value = json!({
                 "code": code.to_string(), "address": address, "port": options.port, "valid_ms": span, "text": text
             });
@@ -132,17 +132,11 @@ pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Res
         let mut invitation =
             Invitation { socket, code, until, added: None, files_sent: false, boot_id_substitute: new_id()? };
         if !invitation.wait(&mut listener, console)? {
-            print_outcome("The code is no longer valid. belay invite shows a new one.\n", console)?;
+            console.print_now("The code is no longer valid. belay invite shows a new one.\n")?;
             return Ok(u8::from(options.hosts.is_some()));
         }
     }
     Ok(0)
-}
-
-/// Prints the outcome of an invitation. With `--json` it normally goes to standard error, but scripts for 0.2.0 expect
-/// it in the `text` field of a JSON line at the end of the command.
-fn print_outcome(text: &str, console: &mut Console) -> Result<(), Failure> {
-    if compat::wants_0_2()? { console.print(text) } else { console.print_now(text) }
 }
 
 /// The address at which other hosts reach this one.
@@ -211,7 +205,7 @@ impl Invitation<'_> {
         }
         pending_hosts::set(name, None)?;
         let text = text_in_force(self.socket)?;
-        print_outcome(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)), console)?;
+        console.print_now(&format!("{name} is a member. {}\n", sentences(&*valid("cluster.conf", &text)?)))?;
         Ok(true)
     }
 

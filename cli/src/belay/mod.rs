@@ -221,9 +221,6 @@ pub(crate) fn run(arguments: &[OsString], old: RunOld, console: &mut Console) ->
             return Err(Failure::new(2, text.trim_end()));
         }
     };
-    // Reject an unknown `BELAY_COMPAT` in every command, so that a script fails at its first one, before it has changed
-    // anything.
-    crate::shared::compat::wants_0_2()?;
     let words = arguments.iter().filter_map(|argument| argument.to_str());
     let warning = match options.command {
         Command::FenceDevice(_) | Command::Node(_) => warning::visible_password(words),

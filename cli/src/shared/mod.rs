@@ -3,7 +3,6 @@
 pub(crate) mod ack_fence;
 pub(crate) mod checks;
 pub mod client;
-pub(crate) mod compat;
 pub(crate) mod config;
 pub mod console;
 pub(crate) mod daemon;

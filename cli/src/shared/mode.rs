@@ -8,7 +8,7 @@ use super::console::{Console, Failure};
 use super::daemon::{connect_and_warn, named_member, refused};
 use super::request::{ASK_EVERY, TIMEOUT_STATUS, report, wait_until};
 use super::submit::{Submitted, Timeouts, submit_and_watch};
-use super::{compat, drain_plan, lone_host, warning};
+use super::{drain_plan, lone_host, warning};
 use belay_proto::control::{MemberStatus, ServiceStatus, Status, Verdict};
 use belay_proto::entry::{ClusterRequest, NodeMode, Request};
 use belay_proto::serving::Serving;
@@ -45,21 +45,8 @@ pub(crate) struct Host {
     pub(crate) dry_run: bool,
 }
 
-pub(crate) fn run(socket: &Path, command_mode: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
-    change(socket, command_mode, host, compat::wants_0_2()?, console)
-}
-
 /// Changes the mode and waits for the result.
-///
-/// With `as_0_2` (see `compat`), the command does not wait for VMs to migrate back, and succeeds as soon as all managed
-/// services have left.
-fn change(
-    socket: &Path,
-    command_mode: NodeMode,
-    host: &Host,
-    as_0_2: bool,
-    console: &mut Console,
-) -> Result<u8, Failure> {
+pub(crate) fn run(socket: &Path, command_mode: NodeMode, host: &Host, console: &mut Console) -> Result<u8, Failure> {
     let (client, status) = connect_and_warn(socket, console)?;
     let member = named_member(&status, &host.node)?;
     let mode = if host.off { NodeMode::Active } else { command_mode };
@@ -95,9 +82,6 @@ fn change(
     match ended {
         Submitted::Verdict(verdict) if verdict.code == Code::Success && host.off => {
             console.print_result(&verdict, |verdict, _| done(name, mode, verdict))?;
-            if as_0_2 {
-                return Ok(0);
-            }
             if let Some(limit) = timeouts.wait {
                 wait_until(socket, limit, |status| still_away(status, member.id), console)?;
             } else if !host.no_wait {
@@ -112,7 +96,7 @@ fn change(
             // Fetch the status again: another host may have left during the drain, so that quorum now depends on this
             // one.
             let now = status_at(socket).unwrap_or_else(|_| status.clone());
-            report_drain(verdict, &now, (member, mode), host.force, as_0_2, console)
+            report_drain(verdict, &now, (member, mode), host.force, console)
         }
         Submitted::Verdict(verdict) => report(&format!("{} {name}", request.verb()), &verdict, None, &status, console),
         Submitted::TimedOut(_) if host.no_wait => {
@@ -133,13 +117,12 @@ fn change(
 /// Reports the result of a drain.
 ///
 /// Fails if services or unmanaged VMs remain on the host or, for maintenance, if the others would have no quorum
-/// without it. `force` and `as_0_2` accept all of these except remaining services.
+/// without it. `force` accepts all of these except remaining services.
 fn report_drain(
     mut verdict: Verdict,
     status: &Status,
     (member, mode): (&MemberStatus, NodeMode),
     force: bool,
-    as_0_2: bool,
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let member = status.members.iter().find(|now| now.id == member.id).unwrap_or(member);
@@ -168,14 +151,6 @@ fn report_drain(
     }
     (verdict.code, verdict.reason) = (Code::Warning, reasons.join("; "));
     let text = format!("{} is in {}, but {}\n", member.name, mode.word(), verdict.reason);
-    if as_0_2 && !keeps_services {
-        console.print_error(&format!("warning: {}", text.trim_end()));
-        (verdict.code, verdict.reason) = (Code::Success, "no VM is left there".to_owned());
-        if !member.unmanaged_vms.is_empty() {
-            verdict.reason.push_str(" that Belay manages");
-        }
-        return console.print_result(&verdict, |verdict, _| done(&member.name, mode, verdict)).map(|()| 0);
-    }
     if force && !keeps_services {
         return console.print_result(&verdict, |_, _| text).map(|()| 0);
     }
@@ -214,14 +189,8 @@ pub(crate) fn set(
     // Unmanaged VMs are no obstacle to standby, which leaves them running. After maintenance the caller may power the
     // host off, which would kill them.
     let (off, force) = (reason.is_none(), mode == NodeMode::Standby);
-    // The caller may cut the host's power next, so `BELAY_COMPAT` must not relax these checks.
-    change(
-        socket,
-        mode,
-        &Host { node, off, reason, wait: (!off).then_some(wait), no_wait: false, force, dry_run: false },
-        false,
-        console,
-    )
+    let host = Host { node, off, reason, wait: (!off).then_some(wait), no_wait: false, force, dry_run: false };
+    run(socket, mode, &host, console)
 }
 
 /// The request of `belay maintenance` or `belay standby`.

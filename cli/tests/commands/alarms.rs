@@ -90,3 +90,15 @@ fn help_about_an_unknown_name_suggests_the_nearest() {
         assert!(said.status == 2 && said.out.is_empty() && said.err.trim_end().ends_with(advice), "{said}");
     }
 }
+
+#[test]
+fn a_host_that_is_off_has_one_alarm_for_people_and_both_for_programs() {
+    let mut status = alpha();
+    let alarms = [(AlarmKind::HostMissing, "a"), (AlarmKind::HostMissing, "b"), (AlarmKind::HostStaysOff, "b")];
+    set_alarms(&mut status, alarms.map(|(kind, host)| kind.alarm(host).on([host])));
+    let world = TestCluster::new(Script::new(status));
+    let text = run(world.socket(), 80, "belay status").out;
+    assert!(text.contains("attention\n  ! [host-missing] a\n  ! [host-stays-off] b\n  More"), "{text}");
+    assert_eq!(details(&world).as_array().unwrap().len(), 3);
+    assert!(run(world.socket(), 80, "belay metrics").out.contains("belay_alarms_by_name{name=\"host-missing\"} 2"));
+}

@@ -9,7 +9,6 @@ mod belay;
 mod ccs;
 mod clustat;
 mod clusvcadm;
-mod compat;
 mod config;
 mod doctor;
 mod equivalents;

@@ -296,9 +296,6 @@ fn the_json_of_invite_is_one_value_with_a_text_and_has_the_code_while_the_comman
     let waiting = host.run(&format!("cd $HOST; mkfifo out; {invite} --for 1h >out & head -n 1 out; kill $!"));
     let ended = host.run(&format!("{invite} --for 1s"));
     assert!(waiting.status == 0 && ended.status == 1 && ended.err.contains("no longer valid"), "{waiting}{ended}");
-    let old = host.run(&format!("BELAY_COMPAT=0.2 {invite} --for 1s"));
-    assert_eq!(old.out, "{\"text\":\"The code is no longer valid. belay invite shows a new one.\\n\"}\n");
-    assert!(old.status == 1 && old.err.contains("Its code"), "{old}");
     for output in [waiting, ended] {
         let value: serde_json::Value = serde_json::from_str(&output.out).unwrap();
         assert!(value["text"].is_string() && value["address"] == "node1" && value["port"] == 5409, "{output}");

@@ -9,8 +9,8 @@ use crate::shared::names::members_by_id;
 use crate::shared::tables::{Colour, Urgency, alarm_paint, members, paint, running, services, unmanaged_vms, urgency};
 use crate::shared::times::rough;
 use crate::shared::warning;
-use crate::shared::{compat, planned, witness};
-use belay_proto::alarm::{Alarm, AlarmKind};
+use crate::shared::{planned, witness};
+use belay_proto::alarm::Alarm;
 use belay_proto::control::{Phase, ServiceStatus, Status};
 use belay_proto::kinds::Kinds;
 use belay_proto::{NodeId, Span};
@@ -51,33 +51,8 @@ pub(super) fn run(socket: &Path, options: &StatusOptions, console: &mut Console)
     if options.monitor {
         return monitor::run(status, console);
     }
-    let mut status = status?;
-    if console.json.is_some() && compat::wants_0_2()? {
-        order_alarms_as_0_2(&mut status);
-    }
-    console.print_result(&status, screen)?;
+    console.print_result(&status?, screen)?;
     Ok(0)
-}
-
-/// Sorts the alarms for `BELAY_COMPAT=0.2`. Release 0.2.0 documented that those about the answering host and about the
-/// whole cluster come first.
-fn order_alarms_as_0_2(status: &mut Status) {
-    use AlarmKind::*;
-    let is_local = |alarm: &Alarm| status.members.iter().any(|host| host.local && alarm.hosts.contains(&host.name));
-    status.alarm_details.sort_by_key(|alarm| match alarm.kind() {
-        Some(
-            StoreTooNew | RingSilent | SecondHostAwaited | StateIsOutdated | HostHasFirstRelease | HostLostState
-            | TooFewDaemons,
-        ) => 0,
-        // These two can also be about another host.
-        Some(HostLeftOut | StoreNotWritable) if alarm.hosts.is_empty() || is_local(alarm) => 0,
-        Some(ConfigEdited | ConfigRefused | ConfigNotWritten) => 1,
-        Some(ClusterDisarmed | ServicesLocked) => 2,
-        Some(StateLost | ServiceStateLost) => 3,
-        Some(VmFrozenByBelay | DecisionRefused | ClusterShutsDown) => 4,
-        _ => 5,
-    });
-    status.alarms = status.alarm_details.iter().map(|alarm| alarm.text.clone()).collect();
 }
 
 /// Formats the status.

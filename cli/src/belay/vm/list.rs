@@ -3,7 +3,7 @@
 use crate::shared::config::settings::{self, Settings};
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect_and_warn;
-use crate::shared::{compat, simulation, tables};
+use crate::shared::{simulation, tables};
 use belay_engine::state::State;
 use belay_proto::ServiceName;
 use belay_proto::control::{ServiceStatus, Status};
@@ -44,11 +44,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     // A user with read-only rights may not fetch the state, and gets the list without the settings.
     let state = simulation::copy(socket).ok();
     let listed: Vec<_> = vms.iter().map(|vm| Vm::new(vm, state.as_ref())).collect();
-    let as_0_2 = compat::wants_0_2()?;
     console.print_result(&listed, |_, console| {
-        if as_0_2 {
-            return tables::services(&vms, &now, false, console);
-        }
         table(state.as_ref(), &vms, &now, console) + &tables::unmanaged_vms(&now, false)
     })?;
     Ok(0)

@@ -6,7 +6,7 @@
         set -e
         ! systemctl is-active --quiet belay-invite || systemctl stop belay-invite
         rm -rf /run/belay-invite && mkdir -m 700 /run/belay-invite && cd /run/belay-invite
-        systemd-run --quiet --collect --same-dir --unit=belay-invite --setenv=BELAY_COMPAT=0.3 sh -c 'exec belay invite --hosts 1 --json "$@" >code 2>said' \
+        systemd-run --quiet --collect --same-dir --unit=belay-invite sh -c 'exec belay invite --hosts 1 --json "$@" >code 2>said' \
           sh {% if belay_firewall | bool and belay_address %}--from {{ belay_address | quote }}{% endif %}
 
         for _ in $(seq 600); do
