@@ -101,9 +101,9 @@ export const switchOn = (host: string): Action => ({ title: `Power on ${host}`, 
 
 const SPELLINGS: Record<string, string> = { vm: "VM", vms: "VMs", qemu: "QEMU", cpu: "CPU", tpm: "TPM", nfs: "NFS", config: "configuration" };
 
-/** `Host not fenced: node2`, from the alarm's name and what it is about. An older daemon sends no name. */
+/** `Host not fenced: node2`, from the alarm's name and what it is about. */
 export function titleOf({ name, hosts, services }: Alarm): string {
-  const words = capital((name || "alarm").split("-").map((word) => SPELLINGS[word] ?? word).join(" "));
+  const words = capital(name.split("-").map((word) => SPELLINGS[word] ?? word).join(" "));
   const subjects = name.startsWith("host-") || services.length === 0 ? hosts : services.map(short);
   return subjects.length > 0 ? `${words}: ${list(subjects, 3)}` : words;
 }
@@ -148,7 +148,7 @@ const SHOWN = 3;
 /** With `service`, it shows only the alarms about that VM or service. */
 export function AlarmList({ cluster, service, act }: { cluster: Cluster; service?: string; act: (action: Action) => void }) {
   const [all, showAll] = useState(false);
-  const { alarm_details = [], members } = cluster.status!;
+  const { alarm_details, members } = cluster.status!;
   const alarms = service ? alarm_details.filter(({ services }) => services.includes(service)).map((alarm) => shownAlarm(alarm, members)) : ofCluster(cluster);
   const [paged, more] = usePaged(alarms);
   const shown = all ? paged : alarms.slice(0, SHOWN);

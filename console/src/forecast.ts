@@ -30,8 +30,7 @@ export const comingOf = ({ forecast }: Status) => new Set(forecast?.coming);
 /** The alarms for people. The VMs that are down for long but on their way share one, which comes last. So do the services. */
 export function alarmsOf(status: Status): Alarm[] {
   const none = { hosts: [], services: [], commands: [] };
-  // An older daemon sends only texts.
-  const alarms = status.alarm_details ?? status.alarms.map((text) => ({ ...none, name: "", text }));
+  const alarms = status.alarm_details;
   const coming = comingOf(status);
   const joined = (alarms: Alarm[], down: string, kind: string) => {
     const others = alarms.filter(({ name, services }) => name !== down || !services.some((one) => coming.has(one)));

@@ -35,7 +35,6 @@ export interface Member {
   unprotected: string | null;
   memory_mib: number | null;
   used_mib: number;
-  /** An older daemon sends neither of these. */
   unmanaged_vms?: UnmanagedVm[] | null;
   needed_for_quorum?: boolean | null;
 }
@@ -53,28 +52,28 @@ export interface Transfer {
 export interface Service {
   name: string;
   state: ServiceState;
-  /** Whether it serves its users: `yes`, `not_wanted`, `down`, `unknown`, or a fault. An older daemon does not say. */
-  serving?: string | null;
+  /** Whether it serves its users: `yes`, `not_wanted`, `down`, `unknown`, or a fault. */
+  serving: string;
   frozen: boolean;
   guarded: string | null;
   /** Some resources of a service were left stopped. */
   partial: boolean;
   owner: number | null;
   last_owner: number | null;
-  /** The host that last ran it, and has its definition. An older daemon does not say. */
+  /** The host that last ran it, and has its definition. */
   ran_on?: number | null;
-  /** It began at `transition`. An older daemon does not say. */
+  /** It began at `transition`. */
   migration?: { to: number; transfer?: Transfer | null } | null;
   restarts: number;
   transition: number | null;
-  /** Its guest stands still although its process runs, and `waiting` says why. An older daemon does not say. */
+  /** Its guest stands still although its process runs, and `waiting` says why. */
   paused?: boolean;
   waiting: string | null;
 }
 
 export interface Alarm {
   name: string;
-  /** VMs are down or in danger now. An older daemon does not say. */
+  /** VMs are down or in danger now. */
   critical?: boolean;
   hosts: string[];
   services: string[];
@@ -126,14 +125,13 @@ export interface Status {
   disarmed: { until: number; reason: string; by: string } | null;
   members: Member[];
   services: Service[];
-  /** Only while VMs wait for their turn. An older daemon sends none. */
+  /** Only while VMs wait for their turn. */
   forecast?: Forecast;
   balance?: BalanceMove | null;
   patch?: Patch | null;
   witnesses?: { path: string; votes?: boolean }[];
   alarms: string[];
-  /** An older daemon sends none. */
-  alarm_details?: Alarm[];
+  alarm_details: Alarm[];
   rights: Rights;
 }
 

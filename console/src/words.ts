@@ -44,12 +44,9 @@ const FAULTS: Record<string, string> = {
   no_network: "without its network",
 };
 
-/** The daemon's answer to whether it serves. An older one sends only the state. */
-export function servingOf({ serving, paused, state }: Service): string {
-  if (serving) return serving in FAULTS || ["yes", "not_wanted", "down"].includes(serving) ? serving : "unknown";
-  if (paused) return "paused";
-  if (state === "started" || state === "migrating") return "yes";
-  return state === "disabled" ? "not_wanted" : "down";
+/** The daemon's answer to whether it serves, or `unknown` if this page does not know that answer. */
+export function servingOf({ serving }: Service): string {
+  return serving in FAULTS || ["yes", "not_wanted", "down"].includes(serving) ? serving : "unknown";
 }
 
 export const hasFault = (service: Service) => servingOf(service) in FAULTS;

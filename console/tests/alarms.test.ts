@@ -2,8 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
 import { actionsOf } from "../src/alarms";
-import { alarmsOf } from "../src/forecast";
-import type { Alarm, Status } from "../src/interface";
+import type { Alarm } from "../src/interface";
 import { word } from "../src/words";
 
 const alarm = (name: string, ...commands: string[][]): Alarm => ({
@@ -45,9 +44,4 @@ test("each command of belay in the manual has a button, except the test of fenci
 
 test("commands of other programs and of newer versions get no button", () => {
   assert.deepEqual(words(alarm("moon-is-full", ["belay", "howl", "node1"], ["virsh", "unlock"])), [["help", "moon-is-full"]]);
-});
-
-test("the alarms of an older daemon are texts without buttons", () => {
-  const [only, ...more] = alarmsOf({ alarms: ["until: belay unlock"] } as Status);
-  assert.deepEqual([only?.text, words(only!), more], ["until: belay unlock", [], []]);
 });

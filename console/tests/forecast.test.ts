@@ -11,7 +11,7 @@ const down = (vm: string): Alarm => ({ name: "vm-down", hosts: [], services: [vm
 const status = (stopped: string[], alarms: Alarm[] = []) =>
   ({
     members: [],
-    services: stopped.map((name) => ({ name, state: "stopped" }) as Service),
+    services: stopped.map((name) => ({ name, state: "stopped", serving: "down" }) as Service),
     alarms: alarms.map(({ text }) => text),
     alarm_details: alarms,
     quorate: true,

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import test from "node:test";
 import { healthOf, running } from "../src/health";
-import type { Member, Service, Status } from "../src/interface";
+import type { Alarm, Member, Service, Status } from "../src/interface";
 import { BMC_ALONE, NEVER_FENCED, NOT_ARMED, gapsOf, untested } from "../src/protection";
 
 const NEVER = { unprotected: `${NEVER_FENCED} so far with these devices; to test them, run: belay fence test node1` };
@@ -16,7 +16,7 @@ const hosts = (...changes: Partial<Member>[]) =>
   );
 
 const health = (members: Member[], change: Partial<Status> = {}) =>
-  healthOf({ members, services: [], alarms: [], quorate: true, age_ms: 0, ...change } as Status, false);
+  healthOf({ members, services: [], alarm_details: [], quorate: true, age_ms: 0, ...change } as Status, false);
 
 test("all is well only if each host is protected", () => {
   assert.deepEqual(health(hosts({}, {}, {})), ["success", "All is well"]);
@@ -28,7 +28,7 @@ test("all is well only if each host is protected", () => {
 test("what has failed comes before what may fail", () => {
   const members = hosts(NO_DEVICE, NEVER, { online: false, state: "down" });
   assert.equal(health(members)[1], "node3 is down");
-  assert.equal(health(members, { alarms: ["the services are locked"] })[1], "1 problem needs attention");
+  assert.equal(health(members, { alarm_details: [{ name: "services-locked" } as Alarm] })[1], "1 problem needs attention");
   assert.equal(health(members, { age_ms: 6000 })[1], "The cluster is stalled");
   assert.equal(health(members, { quorate: false })[1], "No quorum");
 });

@@ -106,7 +106,8 @@ const daemon = createServer((client) => {
         const hosts = members.slice(0, 3).map(({ id }) => ({ node: id, obstacle: "", preferred: id === 3, lacks: id === 3 ? "nginx.service is not installed" : null }));
         reply({ chain: [{ ...event(1), service: "service:guest0", severity: "warning", text: "runs on host1 without script:backup" }], hosts, screenshot });
       } else {
-        reply(status());
+        const { services, ...others } = status();
+        reply({ ...others, services: services.map((service) => ({ serving: service.owner ? "yes" : "down", ...service })) });
       }
     }
   });

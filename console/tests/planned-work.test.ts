@@ -46,7 +46,7 @@ test("the buttons of a paused run need root, and neither ask nor wait", () => {
 });
 
 test("a run is shown until it ends", () => {
-  const status = (state: string) => ({ members: [], services: [], alarms: [], quorate: true, patch: { state } }) as unknown as Status;
+  const status = (state: string) => ({ members: [], services: [], alarm_details: [], quorate: true, patch: { state } }) as unknown as Status;
   assert.deepEqual(["running", "paused", "done", "aborted"].filter((state) => presentPatch(status(state))), ["running", "paused"]);
   assert.deepEqual(["running", "done"].map((state) => healthOf(status(state), false)[1]), ["Rolling update in progress", "All is well"]);
 });

@@ -8,9 +8,11 @@ import { kindsOf } from "../src/kinds";
 import { actions } from "../src/requests";
 import { clock, exactClock, labelOfService, toneOfService } from "../src/words";
 
-const service = (name: string, change: Partial<Service> = {}) => ({ name, state: "started", owner: 1, ...change }) as Service;
+const SERVING: Record<string, string> = { started: "yes", migrating: "yes", disabled: "not_wanted" };
+const service = (name: string, { state = "started", ...change }: Partial<Service> = {}) =>
+  ({ name, state, serving: SERVING[state] ?? "down", owner: 1, ...change }) as Service;
 const status = (services: Service[], change: Partial<Status> = {}) =>
-  ({ members: [], services, alarms: [], quorate: true, age_ms: 0, ...change }) as unknown as Status;
+  ({ members: [], services, alarm_details: [], quorate: true, age_ms: 0, ...change }) as unknown as Status;
 const HOSTS = [1, 2].map((id) => ({ id, name: `node${id}`, used_mib: 0, memory_mib: 1 }) as Member);
 const commands = (service: Service) => actions(service, HOSTS).map(({ words }) => words.join(" "));
 

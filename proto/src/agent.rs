@@ -115,7 +115,7 @@ pub enum CallKind {
         /// deletes libvirt's metadata first. The snapshots' data stays in the disks.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         snapshots: Option<LocalStateItem>,
-        /// The network route and bandwidth limit. An older daemon sends none, and gets only [`Answer::Migrated`].
+        /// The network route and bandwidth limit. Without them, the answer is [`Answer::Migrated`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         route: Option<Route>,
     },

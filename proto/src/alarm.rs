@@ -163,7 +163,7 @@ impl Alarm {
 /// The text, after the name under which `belay help` explains it.
 impl fmt::Display for Alarm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.name.is_empty() { f.write_str(&self.text) } else { write!(f, "[{}] {}", self.name, self.text) }
+        write!(f, "[{}] {}", self.name, self.text)
     }
 }
 

@@ -6,7 +6,7 @@ mod error;
 mod files;
 mod methods;
 
-use crate::alarm::{Alarm, Section};
+use crate::alarm::Alarm;
 use crate::check::Finding;
 use crate::code::Code;
 use crate::definition::DefinitionText;
@@ -109,7 +109,7 @@ pub struct Status {
     pub witnesses: Vec<crate::witness::WitnessStatus>,
     /// All services, sorted by the bytes of their names.
     pub services: Vec<ServiceStatus>,
-    /// Set while services wait for a start slot. An older daemon sends none.
+    /// Set while services wait for a start slot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
     /// Set if the load is so uneven that `belay balance` is worth it.
@@ -118,9 +118,9 @@ pub struct Status {
     /// The current rolling update (`belay patch`), or the last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub patch: Option<PatchStatus>,
-    /// The texts of the alarms, for older clients.
+    /// The texts of `alarm_details`.
     pub alarms: Vec<String>,
-    /// What needs an administrator. An older daemon sends none: read [`Status::all_alarms`].
+    /// What needs an administrator.
     #[serde(default)]
     pub alarm_details: Vec<Alarm>,
     /// What the caller may do.
@@ -129,14 +129,10 @@ pub struct Status {
 }
 
 impl Status {
-    /// All alarms. Those from an older daemon have only a text.
+    /// A copy of all alarms.
     #[must_use]
     pub fn all_alarms(&self) -> Vec<Alarm> {
-        let texts = self.alarms.iter().skip(self.alarm_details.len());
-        let unnamed = texts.map(|text| Alarm { text: text.clone(), ..Alarm::default() });
-        let is_urgent = |alarm: &Alarm| alarm.kind().is_some_and(|kind| kind.row().section == Section::Urgent);
-        let rated = |alarm: &Alarm| Alarm { critical: alarm.critical || is_urgent(alarm), ..alarm.clone() };
-        self.alarm_details.iter().map(rated).chain(unnamed).collect()
+        self.alarm_details.clone()
     }
 }
 
@@ -276,7 +272,7 @@ pub struct ServiceStatus {
     pub name: ServiceName,
     /// Its state.
     pub state: ServiceState,
-    /// Whether it is available to its users. An older daemon does not report this: use [`ServiceStatus::serving`].
+    /// Whether it is available to its users. [`ServiceStatus::serving`] reads it.
     #[serde(default)]
     pub serving: Option<Serving>,
     /// Whether it is frozen (`Z`).

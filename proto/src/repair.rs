@@ -152,20 +152,6 @@ pub fn start_pool(name: &str) -> String {
     start(POOL, name)
 }
 
-/// The command of a finding as this version writes it. Belay 0.2 did not quote the names of networks and pools.
-#[must_use]
-pub fn quoted(command: &str) -> String {
-    let of_kind = |kind @ (short, option): Kind| {
-        let name = named_twice(command, &format!("virsh {short}-start "), &format!(" && virsh {short}-autostart "))?;
-        let own = name.strip_prefix(&format!("{option}=")).map(|quoted| start(kind, &unquoted(quoted)));
-        Some(own.filter(|own| own == command).unwrap_or_else(|| start(kind, name)))
-    };
-    if command == format!("virsh autostart --disable {NAME}") {
-        return Repair::Autostart.command();
-    }
-    of_kind(NETWORK).or_else(|| of_kind(POOL)).unwrap_or_else(|| command.to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -198,7 +184,7 @@ mod tests {
             let wanted = ["net-start", "net-autostart"].map(call);
             assert_eq!(calls(&command.replace(NAME, "'a vm'")), wanted.clone().map(|it| it.join("|") + "\n").concat());
             assert_eq!(repair.steps(""), wanted.map(|words| Step::Run(vec![words])));
-            assert_eq!((Repair::with_command(&command), quoted(&command)), (Some(repair), command));
+            assert_eq!(Repair::with_command(&command), Some(repair));
             for repair in [Repair::NetworkAtBoot(name.to_owned()), Repair::PoolAtBoot(name.to_owned())] {
                 let words = calls(&repair.command()).trim_end().split('|').map(str::to_owned).collect();
                 assert_eq!(repair.steps(""), [Step::Run(vec![words])]);
@@ -209,14 +195,6 @@ mod tests {
 
     #[test]
     fn the_commands_of_the_last_release_are_understood() {
-        for name in NAMES.into_iter().chain(["--network=a;false"]) {
-            let old = |kind| quoted(&format!("virsh {kind}-start {name} && virsh {kind}-autostart {name}"));
-            assert_eq!(Repair::with_command(&old("net")), Some(Repair::Network(name.to_owned())));
-            assert_eq!(
-                calls(&old("pool")),
-                format!("virsh|pool-start|--pool={name}\nvirsh|pool-autostart|--pool={name}\n")
-            );
-        }
         let hook = "mkdir -p /etc/libvirt/hooks/qemu.d && ln -sfn /usr/sbin/belay-libvirt-hook /etc/libvirt/hooks/qemu.d/belay \
                     && { systemctl reload libvirtd || systemctl reload virtqemud; }";
         let button = "mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\\nHandlePowerKey=ignore\\n' > \

@@ -2,7 +2,6 @@
 //!
 //! The daemon determines that in one place, so that all displays and counts agree.
 
-use crate::ServiceState;
 use crate::control::{ServiceStatus, Status};
 use crate::table::table;
 use serde::{Deserialize, Serialize};
@@ -48,15 +47,10 @@ impl Serving {
 }
 
 impl ServiceStatus {
-    /// Whether it serves its users. An older daemon sends only the state.
+    /// Whether it serves its users.
     #[must_use]
     pub fn serving(&self) -> Serving {
-        self.serving.unwrap_or(match self.state {
-            _ if self.paused => Serving::Paused,
-            ServiceState::Started | ServiceState::Migrating => Serving::Yes,
-            ServiceState::Disabled => Serving::NotWanted,
-            _ => Serving::Down,
-        })
+        self.serving.unwrap_or(Serving::Unknown)
     }
 }
 

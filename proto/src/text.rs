@@ -2,7 +2,7 @@
 //!
 //! Terminals obey control characters, and some invisible Unicode characters reorder a line. So the daemon refuses them
 //! in requests ([`check`]), and the commands replace them in all output ([`clean`]), which may contain text of fence
-//! agents, libvirt and older daemons.
+//! agents and libvirt.
 
 /// The longest reason of a request, in bytes.
 pub const MAX_REASON_BYTES: usize = 1000;

@@ -92,7 +92,6 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
     let _lock = take_folder(&folder)?;
     let listener = listen(&folder.join(SOCKET))?;
     host::group::kill_interrupted_actions(&folder);
-    host::group::empty_old_output(&folder);
     let agent = Arc::new(Agent {
         folder,
         status: StatusTable::default(),

@@ -122,8 +122,7 @@ fn with_earlier_events(
         let Some(first) = events.first().map(|event| event.id).filter(more) else { return Ok(events) };
         let page = EventsParameters { last: Some(left), before: Some(first), ..parameters.clone() };
         let reply = client.call(&page)?;
-        // An older daemon ignores `before` and sends the same events again, so stop instead of printing duplicates.
-        if reply.events.last().is_none_or(|last| last.id >= first) {
+        if reply.events.is_empty() {
             return Ok(events);
         }
         events.splice(0..0, reply.events);

@@ -21,10 +21,10 @@ use crate::shared::config::quorum::sentences;
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::connect;
+use crate::shared::names;
 use crate::shared::network::Network;
 use crate::shared::paths::corosync_conf;
 use crate::shared::submit::new_id;
-use crate::shared::names;
 use belay_config::edit::{Edit, Subject};
 use belay_config::model::WatchdogUse;
 use belay_config::{Cluster, corosync};
@@ -154,7 +154,7 @@ struct Invitation<'a> {
     added: Option<String>,
     /// Whether the cluster's files were sent to it.
     files_sent: bool,
-    /// A unique substitute for the boot id, which a host with an older version does not send.
+    /// A unique substitute for the boot id, if the new host cannot read its own.
     boot_id_substitute: RequestId,
 }
 

@@ -160,7 +160,7 @@ fn alarms(text: &mut Text, status: Option<&Status>) -> Result<(), Failure> {
     let kinds = AlarmKind::ALL.iter().filter(|kind| !matches!(kind, AlarmKind::NoQuorum | AlarmKind::HostUnprotected));
     let mut counts: BTreeMap<&str, u64> = kinds.map(|kind| (kind.row().name, 0)).collect();
     for alarm in &alarms {
-        *counts.entry(if alarm.name.is_empty() { "unnamed" } else { &alarm.name }).or_default() += 1;
+        *counts.entry(&alarm.name).or_default() += 1;
     }
     let samples = counts.into_iter().map(|(name, count)| Ok((format!("{{name={}}}", json(&name)?), count)));
     let samples = samples.collect::<Result<Vec<_>, Failure>>()?;

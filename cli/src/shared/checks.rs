@@ -11,7 +11,6 @@ use super::submit::{Submitted, Timeouts, submit};
 use belay_proto::check::NAME;
 use belay_proto::control::{ChecksParameters, ChecksReply, ShareReport, Status, Unprotected};
 use belay_proto::entry::ClusterRequest;
-use belay_proto::repair::quoted;
 use belay_proto::text::word;
 use belay_proto::{Code, NodeId, Span};
 use std::collections::BTreeMap;
@@ -109,9 +108,8 @@ pub(crate) fn nfs_shares(results: &ChecksReply, status: &Status) -> Vec<String> 
 
 /// Fills the names of VMs into the fix command of a finding. For several VMs, the result is a shell loop.
 pub(crate) fn command(fix: &str, vms: &[String]) -> String {
-    let fix = quoted(fix);
     match vms {
-        _ if !fix.contains(NAME) => fix,
+        _ if !fix.contains(NAME) => fix.to_owned(),
         [only] => fix.replace(NAME, &word(only)),
         several => {
             let all: Vec<String> = several.iter().map(|vm| word(vm)).collect();

@@ -9,9 +9,8 @@ use belay_proto::control::{
 use belay_proto::text;
 use belay_system::describe;
 use nix::errno::Errno;
-use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, UnixAddr, connect, setsockopt, socket, sockopt};
 use nix::sys::time::TimeVal;
-use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -42,9 +41,6 @@ pub enum ClientError {
     /// The daemon refused the call.
     #[error(transparent)]
     Refused(#[from] ControlError),
-    /// The daemon is older than this command.
-    #[error("the daemon is older than this command, and cannot do this: upgrade Belay there, and restart belayd")]
-    UnknownMethod,
     /// The reply or error is unknown to this build.
     #[error("this command does not understand the daemon's answer ({0}): check that both have the same version")]
     Unexpected(String),
@@ -139,12 +135,6 @@ impl Client {
         Self { stream, bytes: Vec::new() }
     }
 
-    /// The id of the process at the other end of the socket, which is the daemon unless the socket is forwarded.
-    pub(crate) fn daemon(&self) -> Result<Pid, ClientError> {
-        let peer = getsockopt(&self.stream, sockopt::PeerCredentials);
-        peer.map(|peer| Pid::from_raw(peer.pid())).map_err(|error| ClientError::Broken(error.desc().to_owned()))
-    }
-
     /// Returns the status of the cluster.
     pub(crate) fn status(&mut self) -> Result<Status, ClientError> {
         self.call(&StatusParameters {})
@@ -208,9 +198,6 @@ impl Client {
         let Some(name) = reply.error else {
             return Ok((T::deserialize(reply.parameters).map_err(unexpected)?, reply.continues));
         };
-        if name == "org.varlink.service.MethodNotFound" {
-            return Err(ClientError::UnknownMethod);
-        }
         let parameters =
             if reply.parameters.is_null() { Value::Object(serde_json::Map::new()) } else { reply.parameters };
         let known = serde_json::json!({ "error": name, "parameters": parameters });

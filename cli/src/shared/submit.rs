@@ -183,7 +183,7 @@ fn is_temporary(problem: &ClientError) -> bool {
     match problem {
         ClientError::Unreachable { .. } | ClientError::Broken(_) | ClientError::TimedOut => true,
         ClientError::Refused(ControlError::Unavailable { .. }) => true,
-        ClientError::Refused(_) | ClientError::UnknownMethod | ClientError::Unexpected(_) => false,
+        ClientError::Refused(_) | ClientError::Unexpected(_) => false,
     }
 }
 

@@ -45,10 +45,9 @@ pub(crate) fn event_paint(severity: Severity) -> Colour {
     }
 }
 
-/// The colour of an alarm. An older daemon sends neither names nor severities, so an unnamed alarm is treated as
-/// critical.
+/// The colour of an alarm.
 pub(crate) fn alarm_paint(alarm: &Alarm) -> Colour {
-    if alarm.critical || alarm.name.is_empty() { Colour::Bad } else { Colour::Attention }
+    if alarm.critical { Colour::Bad } else { Colour::Attention }
 }
 
 /// `3 of 5 VMs running`: how many are available to their users, out of those that should be running.
@@ -344,9 +343,8 @@ pub(crate) fn service_notes(service: &ServiceStatus, names: &BTreeMap<NodeId, &s
         notes.push(format!("restarts: {}", service.restarts));
     }
     if let (None, Some(last)) = (service.owner, service.ran_on.or(service.last_owner)) {
-        // An owner without `ran_on` has only tried to start the service. But an older daemon never sends `ran_on`, and
-        // can be recognised by not sending `serving` either.
-        let tried = if service.ran_on.is_none() && service.serving.is_some() { "tried " } else { "" };
+        // An owner without `ran_on` has only tried to start the service.
+        let tried = if service.ran_on.is_none() { "tried " } else { "" };
         notes.push(format!("last {tried}on {}", names.get(&last).copied().unwrap_or("an unknown member")));
     }
     for copy in &service.copies {

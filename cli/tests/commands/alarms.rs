@@ -1,8 +1,7 @@
-//! Alarms as data: in the status, the doctor and the metrics, from daemons of other versions, and in `belay help`.
+//! Alarms as data: in the status, the doctor and the metrics, from a newer daemon, and in `belay help`.
 
 use crate::support::{CommandOutput, Script, TestCluster, alpha, run, run_on_terminal, set_alarms};
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::control::Status;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -35,22 +34,6 @@ fn an_alarm_of_a_newer_daemon_is_shown_and_counted() {
     let world = TestCluster::new(Script::new(status));
     assert!(run(world.socket(), 80, "belay status").out.contains("  ! [moon-is-full] it shines\n"));
     assert!(run(world.socket(), 80, "belay metrics").out.contains("belay_alarms_by_name{name=\"moon-is-full\"} 1\n"));
-}
-
-#[test]
-fn the_alarms_of_an_older_daemon_are_shown_and_counted_without_names() {
-    let mut old = serde_json::to_value(alpha()).unwrap();
-    old.as_object_mut().unwrap().remove("alarm_details").unwrap();
-    let status: Status = serde_json::from_value(old).unwrap();
-    let text = status.alarms[0].clone();
-    let world = TestCluster::new(Script::new(status));
-    let screen = run(world.socket(), 80, "belay status").out;
-    assert!(screen.contains(&format!("  ! {text}\n")) && !screen.contains("belay help"), "{screen}");
-    assert_eq!(
-        details(&world),
-        json!([{"name": "", "critical": false, "hosts": [], "services": [], "commands": [], "text": text}])
-    );
-    assert!(run(world.socket(), 80, "belay metrics").out.contains("belay_alarms_by_name{name=\"unnamed\"} 1\n"));
 }
 
 #[test]

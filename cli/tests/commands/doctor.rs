@@ -126,28 +126,22 @@ fn a_repair_ends_at_a_failure_unless_it_has_another_way() {
 }
 
 #[test]
-fn the_name_of_a_network_is_one_word_also_in_the_finding_of_the_last_release() {
+fn the_name_of_a_network_is_one_word() {
     for (name, quoted) in
         [("lan;touch ran;true", "'lan;touch ran;true'"), ("VM Network", "'VM Network'"), ("--help", "--help")]
     {
         let printed = format!("virsh net-start --network={quoted} && virsh net-autostart --network={quoted}");
-        let old = format!("virsh net-start {name} && virsh net-autostart {name}");
-        for command in [&old, &printed] {
-            let (out, calls) = fix(&world(vec![(safe(command), &[1])]));
-            assert_eq!(calls, ["start", "autostart"].map(|verb| format!("virsh|net-{verb}|--network={name}")));
-            assert!(out.contains(&format!("run there: {printed}\n")), "{out}");
-            assert_eq!(out.contains("upgrade Belay there"), *command == old && name != quoted, "{out}");
-        }
+        let (out, calls) = fix(&world(vec![(safe(&printed), &[1])]));
+        assert_eq!(calls, ["start", "autostart"].map(|verb| format!("virsh|net-{verb}|--network={name}")));
+        assert!(out.contains(&format!("run there: {printed}\n")), "{out}");
     }
 }
 
 #[test]
 fn autostart_is_turned_off_for_each_vm_whatever_its_name() {
     let vms = ["--help", "broken", "it's $(touch ran)"].map(str::to_owned);
-    for command in ["virsh autostart --disable {name}", "virsh autostart --disable --domain={name}"] {
-        let (_, calls) = fix(&world_with(&vms, vec![(safe(command), &[1])]));
-        assert_eq!(calls, vms.clone().map(|vm| format!("virsh|autostart|--disable|--domain={vm}")));
-    }
+    let (_, calls) = fix(&world_with(&vms, vec![(safe("virsh autostart --disable --domain={name}"), &[1])]));
+    assert_eq!(calls, vms.map(|vm| format!("virsh|autostart|--disable|--domain={vm}")));
 }
 
 #[test]

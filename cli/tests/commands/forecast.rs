@@ -59,7 +59,7 @@ fn json_has_the_numbers_and_each_alarm() {
     assert_eq!(status(alpha()).get("forecast"), None);
 }
 
-/// An older daemon sends no forecast, and VMs that wait for something else have none.
+/// VMs that wait for something other than their turn have no forecast.
 #[test]
 fn a_terminal_cuts_long_lists_also_without_a_forecast() {
     let world = TestCluster::new(Script::new(Status { forecast: None, ..storm() }));

@@ -1,17 +1,14 @@
-//! Commands that have only a socket, as in the demo or on another host, and commands with an older daemon.
+//! Commands that have only a socket, as in the demo or on another host.
 
 use crate::hosts::{CONF, Hosts};
-use crate::limits::conf;
 use crate::support::{CommandOutput, said};
-use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Command;
-use std::{fs, thread};
+use std::thread;
 
-/// Another socket for the daemon of host 1, as `ssh -L` makes one. The daemon seems not to know the methods in
-/// `unknown`.
-fn forward(hosts: &Hosts, unknown: &'static [&str]) -> PathBuf {
+/// Another socket for the daemon of host 1, as `ssh -L` makes one.
+fn forward(hosts: &Hosts) -> PathBuf {
     let (path, daemon) = (hosts.path(1, "forwarded.sock"), hosts.path(1, "control.sock"));
     let listener = UnixListener::bind(&path).unwrap();
     let serve = move |client: UnixStream| {
@@ -19,11 +16,7 @@ fn forward(hosts: &Hosts, unknown: &'static [&str]) -> PathBuf {
         let (mut replies, mut to_client) = (daemon.try_clone().unwrap(), client.try_clone().unwrap());
         thread::spawn(move || std::io::copy(&mut replies, &mut to_client));
         thread::spawn(move || {
-            for call in BufReader::new(client).split(0).map_while(Result::ok) {
-                let hide = |call: String, method| call.replace(&format!("Cluster.{method}\""), "Cluster.Unknown\"");
-                let call = unknown.iter().fold(String::from_utf8(call).unwrap(), hide);
-                (&daemon).write_all((call + "\0").as_bytes()).unwrap();
-            }
+            std::io::copy(&mut &client, &mut &daemon)?;
             daemon.shutdown(std::net::Shutdown::Both)
         });
     };
@@ -38,7 +31,7 @@ fn run(command: &mut Command) -> CommandOutput {
 #[test]
 fn commands_need_only_the_socket() {
     let hosts = Hosts::start();
-    let socket = forward(&hosts, &[]);
+    let socket = forward(&hosts);
     let succeeds = |line: &str| {
         let mut command = hosts.command(1, line);
         command
@@ -72,21 +65,4 @@ fn commands_need_only_the_socket() {
     hosts.write(1, &hosts.read(1).replace("config_version=\"4\"", "config_version=\"5\""));
     succeeds("cman_tool version -r");
     assert!(succeeds("ccs_config_dump -r").contains("config_version=\"5\""));
-}
-
-#[test]
-fn with_an_older_daemon_commands_read_the_files_and_keep_to_its_limit() {
-    let hosts = Hosts::start();
-    let socket = forward(&hosts, &["Versions", "Text", "File", "Reload"]);
-    let older = |line: &str| run(hosts.command(1, line).env("BELAY_SOCKET", &socket));
-    let file = hosts.path(1, "new.conf");
-    fs::write(&file, conf(2, 1_000_000)).unwrap();
-    let refused = older(&format!("belay config apply --yes {}", file.display()));
-    assert!(refused.status == 1 && !refused.out.contains("+++"), "{}", refused.err);
-    assert!(refused.err.contains("Belay is older on some hosts"), "{}", refused.err);
-    assert_eq!(older("belay vm add web2 path=/nowhere --yes").status, 0);
-    hosts.until("the version to be kept", || hosts.kept(1, "2").exists());
-    assert!(older("belay config history").out.contains("added vm:web2"));
-    // The signal would reach this test, which forwards the socket.
-    assert!(older("belay config revert").err.contains("it runs elsewhere"));
 }

@@ -8,6 +8,7 @@ use belay_proto::control::{
     SubmitParameters, Verdict, WhyReply,
 };
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity, SubjectState};
+use belay_proto::serving::Serving;
 use belay_proto::{Code, Index, NodeId, OwnershipEpoch, ServiceState, Term, Timestamp};
 use belayd::control::{ControlQuery, HostFiles, bind, serve};
 use jiff::tz::TimeZone;
@@ -226,6 +227,18 @@ impl Drop for Daemon {
     }
 }
 
+/// Most tests set only the state of a service. This adds what a daemon would report with that state.
+pub(crate) fn completed(service: &ServiceStatus) -> ServiceStatus {
+    let serving = match service.state {
+        _ if service.serving.is_some() => return service.clone(),
+        _ if service.paused => Serving::Paused,
+        ServiceState::Started | ServiceState::Migrating => Serving::Yes,
+        ServiceState::Disabled => Serving::NotWanted,
+        _ => Serving::Down,
+    };
+    ServiceStatus { serving: Some(serving), ran_on: service.ran_on.or(service.last_owner), ..service.clone() }
+}
+
 fn answer(
     query: ControlQuery,
     script: &Script,
@@ -234,7 +247,10 @@ fn answer(
     feed: &broadcast::Sender<Arc<HistoryEvent>>,
 ) {
     match query {
-        ControlQuery::Status(answer) => drop(answer.send(script.status.clone())),
+        ControlQuery::Status(answer) => drop(answer.send(Status {
+            services: script.status.services.iter().map(completed).collect(),
+            ..script.status.clone()
+        })),
         ControlQuery::Submit { parameters, answer, .. } => {
             let mut submitted = submitted.lock().unwrap();
             submitted.push(parameters);
@@ -251,7 +267,7 @@ fn answer(
             let found = script.status.services.iter().find(|s| s.name == service);
             drop(answer.send(found.map(|s| WhyReply {
                 screenshot: None,
-                service: s.clone(),
+                service: completed(s),
                 chain: script.events.clone(),
                 hosts: script.hosts.clone(),
             })));

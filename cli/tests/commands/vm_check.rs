@@ -30,7 +30,7 @@ fn findings() -> ChecksReply {
         ),
         report(
             new(FindingKind::OtherManager, "libvirt starts it when this host boots")
-                .fixed_by("virsh autostart --disable {name}"),
+                .fixed_by("virsh autostart --disable --domain={name}"),
             &["mail"],
             &[1],
         ),

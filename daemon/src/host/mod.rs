@@ -57,13 +57,6 @@ const CHECKS: &[Check] = &[
     ("its watchdog driver", watchdog_driver::findings),
 ];
 
-/// An older libvirt agent also reports these kinds, perhaps in other words. Its findings of these kinds are dropped, to
-/// avoid duplicates.
-const DUPLICATED_BY_OLDER_AGENTS: [FindingKind; 8] = {
-    use FindingKind::{Clock, Link, LockManager, Name, PowerButton, QuorumDevice, Updates, Watchdog};
-    [Name, Link, QuorumDevice, Clock, LockManager, Updates, PowerButton, Watchdog]
-};
-
 /// The timeout of one program, within the 20 s that a whole check has.
 const PROGRAM_LIMIT: Duration = Duration::from_secs(8);
 const CONFIRM_AFTER: Duration = Duration::from_secs(6);
@@ -149,12 +142,9 @@ impl HostChecks {
         let of_host = |finding| Found::new(finding, Vec::new());
         let mut found = match answer {
             Ok(Answer::HostChecked(found)) => found,
-            // An older agent answers in this form.
-            Ok(Answer::Checked(findings)) => findings.into_iter().map(of_host).collect(),
             Ok(_) => Vec::new(),
             Err(fault) => vec![of_host(Finding::new(FindingKind::NotChecked, fault.message))],
         };
-        found.retain(|found| !DUPLICATED_BY_OLDER_AGENTS.contains(&found.finding.kind));
         found.extend(own.into_iter().map(of_host));
         Answer::HostChecked(found)
     }

@@ -18,12 +18,9 @@ async fn texts(checks: &HostChecks, of_agent: Result<Answer, Fault>, within: Dur
 }
 
 #[tokio::test]
-async fn no_finding_appears_twice_with_an_older_agent() {
-    let old = [Finding::new(FindingKind::Clock, "in other words"), Finding::new(FindingKind::Migration, "refused")];
-    let with_vms = old.clone().map(|finding| Found::new(finding, Vec::new()));
-    for answer in [Answer::Checked(old.into()), Answer::HostChecked(with_vms.into())] {
-        assert_eq!(texts(&with(&[CLOCK]), Ok(answer), LONG).await, ["refused", "late"]);
-    }
+async fn the_findings_of_the_agent_and_of_the_daemon_are_merged() {
+    let refused = Found::new(Finding::new(FindingKind::Migration, "refused"), Vec::new());
+    assert_eq!(texts(&with(&[CLOCK]), Ok(Answer::HostChecked(vec![refused])), LONG).await, ["refused", "late"]);
 }
 
 #[tokio::test]

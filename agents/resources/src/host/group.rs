@@ -17,7 +17,6 @@ use belay_system::process::Stat;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -25,9 +24,6 @@ use std::time::Duration;
 pub(crate) const NOTES: &str = "processes";
 pub(crate) const KEPT: &str = "kept";
 pub(crate) const STUCK: &str = "stuck";
-/// Belay 0.2 wrote the output of an action to a file beside the note, with this suffix. Such files can still exist
-/// after an upgrade.
-const OUTPUT: &str = "-output";
 
 /// A process group, identified by the path of its note.
 pub(crate) struct ProcessGroup(pub(crate) PathBuf);
@@ -36,7 +32,7 @@ impl ProcessGroup {
     /// All groups whose notes have a name with this prefix.
     pub(crate) fn all(notes: &Path, beginning: &str) -> Vec<Self> {
         let entries = fs::read_dir(notes).into_iter().flatten().flatten();
-        let is_wanted = |name: &str| name.starts_with(beginning) && !name.ends_with(OUTPUT);
+        let is_wanted = |name: &str| name.starts_with(beginning);
         entries.filter(|entry| entry.file_name().to_str().is_some_and(is_wanted)).map(|it| Self(it.path())).collect()
     }
 
@@ -60,12 +56,6 @@ impl ProcessGroup {
     /// Whether the first process has written the note. If not, it has not run the program either.
     pub(crate) fn is_registered(&self) -> bool {
         self.0.metadata().is_ok_and(|note| note.len() > 0)
-    }
-
-    fn output(&self) -> PathBuf {
-        let mut path = self.0.clone().into_os_string();
-        path.push(OUTPUT);
-        path.into()
     }
 
     pub(crate) fn is_kept(&self) -> bool {
@@ -112,7 +102,6 @@ impl ProcessGroup {
     }
 
     pub(crate) fn forget(&self) {
-        let _ = fs::remove_file(self.output());
         let _ = fs::remove_file(&self.0);
     }
 
@@ -135,18 +124,4 @@ pub(crate) fn kill_interrupted_actions(folder: &Path) {
     for error in belay_system::in_parallel(&groups, |group| group.kill(Duration::ZERO).err()) {
         log::warn(format_args!("cannot kill an action that the previous resource agent started: {error}"));
     }
-}
-
-/// Truncates the output files of Belay 0.2 every second, until they are deleted. Daemons that were started before the
-/// upgrade still write to them, and could fill `/run`.
-pub(crate) fn empty_old_output(folder: &Path) {
-    let paths = fs::read_dir(folder.join(NOTES)).into_iter().flatten().flatten().map(|entry| entry.path());
-    let paths = paths.filter(|path| path.to_string_lossy().ends_with(OUTPUT));
-    let mut files: Vec<File> = paths.filter_map(|path| File::options().write(true).open(path).ok()).collect();
-    std::thread::spawn(move || {
-        while !files.is_empty() {
-            files.retain(|file| file.set_len(0).and_then(|()| file.metadata()).is_ok_and(|file| file.nlink() > 0));
-            std::thread::sleep(Duration::from_secs(1));
-        }
-    });
 }

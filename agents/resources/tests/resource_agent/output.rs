@@ -62,19 +62,6 @@ fn the_cause_is_found_at_the_end_of_a_long_output() {
 }
 
 #[test]
-fn the_file_to_which_a_daemon_of_the_last_release_prints_is_emptied() {
-    let host = Host::new();
-    host.end_agent("TERM");
-    let print = "echo hello >>$D/agent/processes/0123456789abcdef.kept-output";
-    host.must(print);
-    host.start_agent();
-    for _ in 0..2 {
-        eventually("it is empty", || host.must("cat $D/agent/processes/*").is_empty());
-        host.must(print);
-    }
-}
-
-#[test]
 fn a_check_that_cannot_be_launched_is_no_failure_and_names_the_full_folder() {
     let host = small_host();
     let mut client = host.started(&tree([script(&host, "a")]));

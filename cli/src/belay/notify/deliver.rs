@@ -106,7 +106,7 @@ fn with_variables(hook: Program, message: &Notification) -> Program {
     // The variable separates names with spaces, so a name that contains one must be escaped.
     let plain = |name: &String| name.parse::<ServiceName>().map_or_else(|_| name.clone(), |name| name.shown());
     let services: Vec<String> = message.services.iter().map(plain).collect();
-    let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str()).filter(|name| !name.is_empty());
+    let alarms = message.alarms.iter().map(|alarm| alarm.name.as_str());
     let hook = hook.env("BELAY_ALARMS", Vec::from_iter(alarms.collect::<BTreeSet<_>>()).join(" "));
     hook.env("BELAY_SERVICES", fitting(&services).join(" "))
 }

@@ -236,13 +236,13 @@ fn a_vm_that_dies_again_and_again_does_not_fill_a_mailbox() {
 }
 
 #[test]
-fn a_problem_of_an_older_daemon_that_stays_is_told_once() {
+fn a_problem_that_stays_is_told_once() {
     let cluster = cluster();
     let mut host = Host::new(1, &cluster);
     let mut look = |seconds: u64, alarm: Option<&str>| {
         host.now = host.now + Span::seconds(seconds);
-        let alarms = alarm.map(str::to_owned).into_iter().collect();
-        let status = Status { alarms, alarm_details: Vec::new(), ..status(&cluster, 1, &[]) };
+        let alarm_details = Vec::from_iter(alarm.map(|text| AlarmKind::FenceDeviceFails.alarm(text)));
+        let status = Status { alarm_details, ..status(&cluster, 1, &[]) };
         let messages = host.watch.poll(&[], &status, host.now, &TimeZone::UTC);
         messages.into_iter().map(|message| message.summary).collect::<Vec<_>>()
     };
@@ -266,12 +266,10 @@ fn without_quorum_each_host_sends() {
 }
 
 impl Host {
-    /// The notifications that the host sends while these alarms last for five minutes. Without `names`, the status is
-    /// that of an older daemon, which sends only texts.
-    fn sees(&mut self, cluster: &WhatIf, alarms: &[Alarm], names: bool) -> Vec<Notification> {
+    /// The notifications that the host sends while these alarms last for five minutes.
+    fn sees(&mut self, cluster: &WhatIf, alarms: &[Alarm]) -> Vec<Notification> {
         let texts = alarms.iter().map(|alarm| alarm.text.clone()).collect();
-        let alarm_details = if names { alarms.to_vec() } else { Vec::new() };
-        let status = Status { alarms: texts, alarm_details, ..status(cluster, self.id, &[]) };
+        let status = Status { alarms: texts, alarm_details: alarms.to_vec(), ..status(cluster, self.id, &[]) };
         let look = |_| {
             self.now = self.now + Span::seconds(30);
             self.watch.poll(&[], &status, self.now, &TimeZone::UTC)
@@ -288,13 +286,13 @@ fn down(vm: &str, why: &str) -> Alarm {
 fn an_alarm_is_the_same_while_its_name_and_subject_are() {
     let cluster = cluster();
     let mut host = Host::new(1, &cluster);
-    let sent = host.sees(&cluster, &[down("vm:a", "no room")], true);
+    let sent = host.sees(&cluster, &[down("vm:a", "no room")]);
     let [message] = sent.as_slice() else { panic!("{sent:#?}") };
     assert_eq!((message.hosts.join(" "), message.services.join(" ")), ("node2".to_owned(), "vm:a".to_owned()));
     assert_eq!((&message.alarms, &message.to_do), (&vec![down("vm:a", "no room")], &vec![message.summary.clone()]));
     assert!(message.text.contains("* [vm-down] vm:a is down: no room\nMore about an alarm: belay help vm-down\n"));
-    assert_eq!(host.sees(&cluster, &[down("vm:a", "its disk is gone")], true), []);
-    let sent = host.sees(&cluster, &[down("vm:a", "no room"), down("vm:b", "no room")], true);
+    assert_eq!(host.sees(&cluster, &[down("vm:a", "its disk is gone")]), []);
+    let sent = host.sees(&cluster, &[down("vm:a", "no room"), down("vm:b", "no room")]);
     assert!(sent.len() == 1 && sent[0].services == ["vm:b"], "{sent:#?}");
 }
 
@@ -303,8 +301,8 @@ fn a_second_device_of_a_host_that_fails_later_gets_a_message_too() {
     let cluster = cluster();
     let mut host = Host::new(1, &cluster);
     let alarms = ["bmc", "pdu"].map(|device| AlarmKind::FenceDeviceFails.alarm(device).on(["node2"]));
-    assert_eq!(host.sees(&cluster, &alarms[..1], true).len(), 1);
-    let sent = host.sees(&cluster, &alarms, true);
+    assert_eq!(host.sees(&cluster, &alarms[..1]).len(), 1);
+    let sent = host.sees(&cluster, &alarms);
     assert!(sent.len() == 1 && sent[0].to_do == ["pdu"], "{sent:#?}");
 }
 
@@ -316,31 +314,6 @@ fn one_more_of_many_unprotected_vms_is_no_new_message() {
         let vms: Vec<_> = (0..count).map(|number| format!("vm:v{number}").parse().unwrap()).collect();
         [AlarmKind::ManyVmsUnprotected.alarm(format!("{count} VMs")).of(&vms)]
     };
-    assert_eq!(host.sees(&cluster, &many(4), true).len(), 1);
-    assert_eq!(host.sees(&cluster, &many(5), true), []);
-}
-
-#[test]
-fn an_alarm_is_not_told_again_when_the_daemon_has_another_version() {
-    let (cluster, alarms) = (cluster(), [down("vm:a", "no room")]);
-    for first in [false, true] {
-        let mut host = Host::new(1, &cluster);
-        assert_eq!(host.sees(&cluster, &alarms, first).len(), 1);
-        assert_eq!(host.sees(&cluster, &alarms, !first), []);
-        assert_eq!(host.sees(&cluster, &alarms, first), []);
-    }
-}
-
-#[test]
-fn the_memory_of_the_version_without_names_still_counts() {
-    let cluster = cluster();
-    let mut host = Host::new(1, &cluster);
-    let told = serde_json::json!({"since": 1, "gone": null, "witnesses": [1], "told": true});
-    let texts = super::watch::problems(&status(&cluster, 1, &[])).into_iter().map(|alarm| alarm.text);
-    let problems: serde_json::Map<_, _> =
-        texts.chain(["vm:a is down: no room".to_owned()]).map(|text| (text, told.clone())).collect();
-    let memory =
-        serde_json::json!({"seen": null, "failovers": [], "problems": problems, "outbox": [], "told_of_vms": null});
-    host.watch = serde_json::from_value(memory).unwrap();
-    assert_eq!(host.sees(&cluster, &[down("vm:a", "no room")], true), []);
+    assert_eq!(host.sees(&cluster, &many(4)).len(), 1);
+    assert_eq!(host.sees(&cluster, &many(5)), []);
 }

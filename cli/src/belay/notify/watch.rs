@@ -71,9 +71,6 @@ struct Problem {
     gone: Option<Timestamp>,
     witnesses: BTreeSet<NodeId>,
     told: bool,
-    /// The key that it would have if the daemon were downgraded to one that sends only the texts of alarms.
-    #[serde(default)]
-    gist: String,
 }
 
 /// A queued notification, and the witnesses that may send it.
@@ -220,38 +217,16 @@ impl Notifier {
 
     /// Updates when each alarm began or cleared, and forgets those that have expired.
     fn note_problems(&mut self, status: &Status, now: Timestamp) {
-        let present: BTreeMap<String, Alarm> = problems(status).into_iter().map(|alarm| (key(&alarm), alarm)).collect();
-        for (key, alarm) in &present {
-            if let Some(problem) = self.take_record_of_other_version(key, alarm) {
-                self.problems.insert(key.clone(), problem);
-            }
-        }
+        let present: BTreeSet<String> = problems(status).iter().map(key).collect();
         for (key, problem) in &mut self.problems {
-            problem.gone = if present.contains_key(key) { None } else { problem.gone.or(Some(now)) };
+            problem.gone = if present.contains(key) { None } else { problem.gone.or(Some(now)) };
         }
         self.problems
             .retain(|_, problem| problem.gone.is_none_or(|gone| problem.told && now.since(gone) < DEDUP_WINDOW));
-        for (key, alarm) in present {
-            let new =
-                || Problem { since: now, gone: None, witnesses: online(status), told: false, gist: String::new() };
-            self.problems.entry(key).or_insert_with(new).gist = gist(&alarm.text);
+        for key in present {
+            let new = || Problem { since: now, gone: None, witnesses: online(status), told: false };
+            self.problems.entry(key).or_insert_with(new);
         }
-    }
-
-    /// Removes and returns this alarm's record if it is stored under the key of another daemon version.
-    ///
-    /// An older daemon sends alarms without names, so an upgrade or a downgrade changes the key, and would otherwise
-    /// repeat the notification.
-    fn take_record_of_other_version(&mut self, key: &str, alarm: &Alarm) -> Option<Problem> {
-        if self.problems.contains_key(key) {
-            return None;
-        }
-        let former = if alarm.name.is_empty() {
-            self.problems.iter().find(|(_, problem)| problem.gist == key)?.0.clone()
-        } else {
-            gist(&alarm.text)
-        };
-        self.problems.remove(&former)
     }
 
     /// Filters the alarms down to those that no notification has reported yet, and marks them as reported.
@@ -334,13 +309,9 @@ pub(super) fn problems(status: &Status) -> Vec<Alarm> {
     alarms(status).into_iter().chain(status.members.iter().filter_map(unprotected)).collect()
 }
 
-/// The identity of an alarm over time: its name, hosts and services. For an older daemon, which sends only texts, it is
-/// the `gist` of the text.
+/// The identity of an alarm over time: its name, hosts and services.
 fn key(alarm: &Alarm) -> String {
     use AlarmKind::*;
-    if alarm.name.is_empty() {
-        return gist(&alarm.text);
-    }
     let services = alarm.services.iter().map(ServiceName::as_str);
     let subject: BTreeSet<&str> = alarm.hosts.iter().map(String::as_str).chain(services).collect();
     let key = format!("{}\n{}", alarm.name, Vec::from_iter(subject).join("\n"));

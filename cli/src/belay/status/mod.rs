@@ -46,8 +46,7 @@ pub(super) struct StatusOptions {
 }
 
 pub(super) fn run(socket: &Path, options: &StatusOptions, console: &mut Console) -> Result<u8, Failure> {
-    // Fill in `alarm_details` for an older daemon too, so that scripts can always find every alarm there.
-    let status = connect(socket).map(|(_, status)| Status { alarm_details: status.all_alarms(), ..status });
+    let status = connect(socket).map(|(_, status)| status);
     if options.monitor {
         return monitor::run(status, console);
     }
@@ -99,12 +98,11 @@ fn attention(alarms: &[Alarm], console: &Console) -> String {
     for alarm in alarms {
         let count = counts.entry(&alarm.name).or_default();
         *count += 1;
-        // An older daemon sends no names, so its alarms cannot be grouped, and are all shown.
-        if *count <= ALARMS_SHOWN || !console.terminal || alarm.name.is_empty() {
+        if *count <= ALARMS_SHOWN || !console.terminal {
             lines.push((alarm.to_string(), alarm_paint(alarm)));
         }
     }
-    counts.retain(|name, count| *count > ALARMS_SHOWN && console.terminal && !name.is_empty());
+    counts.retain(|_, count| *count > ALARMS_SHOWN && console.terminal);
     for (name, count) in counts {
         lines.push((
             format!("[{name}] and {} more; see all with: belay status | less", count - ALARMS_SHOWN),

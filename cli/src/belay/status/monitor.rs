@@ -76,9 +76,7 @@ fn problems(status: &Status) -> Vec<(Level, String)> {
             service.serving().is_fault() || matches!(service.state, ServiceState::Failed | ServiceState::Stopped);
         all.push((level(is_critical), format!("{} {}", service.name, predicate(service))));
     }
-    // An older daemon sends no names, so use the alarm's text.
-    let alarms =
-        status.alarm_details.iter().map(|it| (it.critical, if it.name.is_empty() { &it.text } else { &it.name }));
+    let alarms = status.alarm_details.iter().map(|it| (it.critical, &it.name));
     all.extend(
         BTreeSet::from_iter(alarms).into_iter().map(|(critical, name)| (level(critical), format!("alarm {name}"))),
     );

@@ -6,6 +6,7 @@ use crate::shared::load::{HostLoad, VmLoad};
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{Forecast, MemberState, MemberStatus, Phase, ServiceStatus, Status};
 use belay_proto::history::{EventId, EventKind, HistoryEvent, Severity};
+use belay_proto::serving::Serving;
 use belay_proto::{Index, NodeId, NodeMode, OwnershipEpoch, ServiceState, Span, Term, Timestamp};
 use jiff::tz::TimeZone;
 use ratatui::Terminal;
@@ -54,8 +55,12 @@ fn service(number: u32) -> ServiceStatus {
         paused: false,
         partial: false,
         owner,
-        serving: None,
-        ran_on: None,
+        serving: Some(match state {
+            ServiceState::Started => Serving::Yes,
+            ServiceState::Disabled => Serving::NotWanted,
+            _ => Serving::Down,
+        }),
+        ran_on: owner.or(Some(NodeId(3))),
         last_owner: owner.is_none().then_some(NodeId(3)),
         restarts: 0,
         crashes: None,

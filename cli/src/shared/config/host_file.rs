@@ -1,16 +1,15 @@
 //! Fetches `cluster.conf` and `corosync.conf` as they are now on the daemon's host.
 //!
 //! The daemon normally supplies them, so that this works through a socket that is forwarded from another host. The
-//! command reads a local file only if an environment variable names it, if no daemon is running, or if the daemon is
-//! too old to have this method.
+//! command reads a local file only if an environment variable names it, or if no daemon is running.
 
 use super::versions::ask_daemon;
 use super::{corosync, findings};
 use crate::shared::client::Client;
 use crate::shared::console::Failure;
+use crate::shared::daemon::refused;
 use crate::shared::paths::{self, CLUSTER_CONF_VARIABLE};
 use belay_proto::control::{FileParameters, FileReply, HostFile, ReloadParameters};
-use nix::sys::signal::{Signal, kill};
 use std::path::{Path, PathBuf};
 
 pub(crate) fn is_named(variable: &str) -> bool {
@@ -40,14 +39,5 @@ pub(crate) fn corosync_conf(socket: &Path) -> Result<String, Failure> {
 
 /// Tells the daemon to read its `cluster.conf` again, as `systemctl reload belayd` does.
 pub(crate) fn read_again(socket: &Path) -> Result<(), Failure> {
-    if ask_daemon(socket, &ReloadParameters { revert: false })?.is_some() {
-        return Ok(());
-    }
-    let daemon = Client::connect(socket)?.daemon()?;
-    // The daemon is too old for the reload method, so fall back to SIGHUP. If the socket is forwarded from another
-    // host, the peer is the forwarding program, and the signal would kill it. So check the peer's name first.
-    let is_daemon = std::fs::read_to_string(format!("/proc/{daemon}/comm")).is_ok_and(|name| name.trim() == "belayd");
-    let sent =
-        if is_daemon { kill(daemon, Signal::SIGHUP).map_err(|error| error.desc()) } else { Err("it runs elsewhere") };
-    sent.map_err(|why| Failure::of(format!("cannot signal the daemon: {why}; run: systemctl reload belayd")))
+    Client::connect(socket)?.call(&ReloadParameters { revert: false }).map(drop).map_err(refused)
 }

@@ -1,8 +1,7 @@
 //! Access to the stored versions of the configuration and of VM definitions. Only root can read them.
 //!
 //! The daemon serves them, so commands need not know its state directory, and also work through a socket that is
-//! forwarded from another host. Commands read the directory themselves only if no daemon is running, or if it is too
-//! old to have these methods.
+//! forwarded from another host. Commands read the directory themselves only if no daemon is running.
 
 use crate::shared::client::{Client, ClientError, status_at};
 use crate::shared::console::Failure;
@@ -32,26 +31,22 @@ pub(crate) struct Versions {
     vm: Option<String>,
 }
 
-/// Calls a method that accesses the host's files. Returns `None` if no daemon is running or it is too old, so that the
-/// command must use the local files.
+/// Calls a method that accesses the host's files. Returns `None` if no daemon is running, so that the command must
+/// use the local files.
 ///
 /// Any other failure is an error. The daemon may belong to another host, and then the local files would be the wrong
 /// ones.
 pub(crate) fn ask_daemon<M: Method>(socket: &Path, parameters: &M) -> Result<Option<M::Reply>, Failure> {
     match Client::connect(socket).and_then(|mut client| client.call(parameters)) {
         Ok(reply) => Ok(Some(reply)),
-        Err(ClientError::Unreachable { .. } | ClientError::UnknownMethod) => Ok(None),
+        Err(ClientError::Unreachable { .. }) => Ok(None),
         Err(error) => Err(refused(error)),
     }
 }
 
 /// The protocol that the cluster is using. There is no fallback to local files, so an unreachable daemon is an error.
 pub(crate) fn protocol_in_force(socket: &Path) -> Result<Protocol, Failure> {
-    match Client::connect(socket)?.call(&VersionsParameters { vm: None }) {
-        Ok(kept) => Ok(kept.protocol),
-        Err(ClientError::UnknownMethod) => Ok(Protocol::FIRST),
-        Err(error) => Err(refused(error)),
-    }
+    Ok(Client::connect(socket)?.call(&VersionsParameters { vm: None }).map_err(refused)?.protocol)
 }
 
 /// The text of the active configuration.
@@ -202,7 +197,7 @@ fn undoes(before: &str, after: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{protocol_in_force, undoes};
+    use super::undoes;
 
     #[test]
     fn a_text_made_for_the_version_before_is_recognised() {
@@ -210,11 +205,5 @@ mod tests {
         assert!(undoes(before, after, "<a>\n<vm one/>\n<vm three/>\n</a>"));
         assert!(!undoes(before, after, "<a>\n<vm one/>\n<vm two/>\n<vm three/>\n</a>"));
         assert!(!undoes(before, before, before));
-    }
-
-    #[test]
-    fn a_daemon_that_has_ended_does_not_count_as_an_old_one() {
-        let error = protocol_in_force(&tempfile::tempdir().unwrap().path().join("control.sock")).unwrap_err();
-        assert!(error.to_string().starts_with("cannot reach the daemon"), "{error}");
     }
 }

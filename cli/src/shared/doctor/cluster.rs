@@ -15,8 +15,7 @@ use belay_engine::what_if::{Loss, WhatIf};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
-use belay_proto::repair::{Repair, quoted};
-use belay_proto::text::word;
+use belay_proto::repair::Repair;
 use belay_proto::{NodeId, ServiceName, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -213,7 +212,7 @@ fn alarms(status: &Status) -> impl Iterator<Item = Problem> {
     ];
     let others = status.all_alarms().into_iter().filter(move |alarm| !shown.iter().any(|kind| alarm.is(*kind)));
     others.map(|Alarm { name, text, hosts, services, .. }| Problem {
-        alarm: (!name.is_empty()).then_some(name),
+        alarm: Some(name),
         hosts,
         vms: of_kind(&services, ServiceName::VM),
         services: of_kind(&services, ServiceName::RESOURCE_GROUP),
@@ -235,20 +234,16 @@ fn of_report(report: &CheckReport, status: &Status) -> Problem {
         (subject_of_services(finding.kind), &report.services)
     };
     let safe = if finding.safe { finding.fix.as_deref() } else { None };
-    let repair = safe.and_then(|fix| Repair::with_command(&quoted(fix)));
-    // Belay 0.2 does not quote the network's name in this command, and its `--fix` passes the command to a shell. A
-    // name with shell metacharacters could inject commands there, so do not recommend `--fix` on such a host.
-    let is_exposed = matches!(&repair, Some(repair @ Repair::Network(name)) if word(name) != *name && safe != Some(&repair.command()));
-    let warning = if is_exposed { "; upgrade Belay there before you run belay doctor --fix" } else { "" };
+    let repair = safe.and_then(Repair::with_command);
     Problem {
         subject,
         alarm: None,
         hosts: hosts.map(|host| names(&[*host], status)).collect(),
         vms: report.vms.clone(),
         services: report.services.clone(),
-        text: format!("{}{warning}", finding.text),
+        text: finding.text.clone(),
         fix: finding.fix.as_ref().map(|fix| command(fix, concerned)),
-        safe: repair.is_some() && !is_exposed,
+        safe: repair.is_some(),
         repair,
     }
 }
