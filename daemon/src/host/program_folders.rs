@@ -14,7 +14,7 @@ const FOLDERS: [(&str, Naming); 4] = [
     ("cluster/patch.d", Naming::PatchSteps),
     ("cluster/health.d", Naming::Any),
     ("cluster/fenced.d", Naming::Any),
-    ("belay/hooks.d", Naming::Hooks),
+    ("belay/hooks.d", Naming::Any),
 ];
 /// The maximum number of findings for a directory. Findings are replicated state, which a directory full of other files
 /// must not inflate.

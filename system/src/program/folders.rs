@@ -8,10 +8,20 @@ use std::path::PathBuf;
 /// Editors and package managers leave backup copies with these strings in their names.
 const COPIES: [&str; 6] = ["~", ".bak", ".orig", ".dpkg-", ".rpm", ".ucf-"];
 /// A name with one of these endings is certainly such a copy.
-const ENDINGS: [&str; 7] = ["~", ".bak", ".dpkg-old", ".dpkg-dist", ".dpkg-new", ".rpmnew", ".rpmsave"];
-/// These endings also mark a backup copy, except in `hooks.d`. Released versions run such files there, and one of them
-/// may be the hook that sends the alarms.
-const RARE_ENDINGS: [&str; 5] = [".orig", ".rpmorig", ".ucf-old", ".ucf-dist", ".ucf-new"];
+const ENDINGS: [&str; 12] = [
+    "~",
+    ".bak",
+    ".orig",
+    ".dpkg-old",
+    ".dpkg-dist",
+    ".dpkg-new",
+    ".rpmnew",
+    ".rpmsave",
+    ".rpmorig",
+    ".ucf-old",
+    ".ucf-dist",
+    ".ucf-new",
+];
 const PATCH_STEPS: [&str; 5] = ["ready", "before", "update", "after", "fenceable"];
 
 /// Which names the programs of a directory may have.
@@ -19,9 +29,6 @@ const PATCH_STEPS: [&str; 5] = ["ready", "before", "update", "after", "fenceable
 pub enum Naming {
     /// Any name that contains no mark of a backup copy, such as `.bak`.
     Any,
-    /// Any name that does not end like a backup copy. A mark inside the name is allowed, because released versions run
-    /// a hook such as `mail.bakery`.
-    Hooks,
     /// `STEP` or `STEP-…`, without the mark of a copy.
     PatchSteps,
 }
@@ -42,7 +49,7 @@ pub enum Skip {
 /// The files of some directories, by name.
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// The programs to run. Except in `hooks.d`, this includes broken symbolic links, so that their failure is noticed.
+    /// The programs to run. This includes broken symbolic links, so that their failure is noticed.
     pub programs: BTreeMap<String, PathBuf>,
     /// The files that are not run, although an administrator may expect them to be.
     pub skipped: BTreeMap<String, (PathBuf, Skip)>,
@@ -78,7 +85,7 @@ pub fn list_hooks(folders: &[PathBuf], naming: Naming) -> Listing {
         if name.starts_with('.') || file.as_ref().is_some_and(|it| !it.is_file()) {
             continue;
         }
-        let is_executable = file.map_or(naming != Naming::Hooks, |it| it.mode() & 0o111 != 0);
+        let is_executable = file.is_none_or(|it| it.mode() & 0o111 != 0);
         match (skip_for_name(&name, naming), is_executable) {
             (None, true) => drop(listing.programs.insert(name, path)),
             // Libraries, notes and data are not meant to run.
@@ -91,12 +98,10 @@ pub fn list_hooks(folders: &[PathBuf], naming: Naming) -> Listing {
 }
 
 fn skip_for_name(name: &str, naming: Naming) -> Option<Skip> {
-    let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
-    if has_ending(&ENDINGS) || naming != Naming::Hooks && has_ending(&RARE_ENDINGS) {
+    if ENDINGS.iter().any(|ending| name.ends_with(ending)) {
         return Some(Skip::Copy);
     }
     match naming {
-        Naming::Hooks => None,
         Naming::PatchSteps if !name.split('-').next().is_some_and(|step| PATCH_STEPS.contains(&step)) => {
             Some(Skip::NoStep)
         }
@@ -122,9 +127,8 @@ mod tests {
             (Naming::PatchSteps, "hosts.txt", 0o644, false, None),
             (Naming::Any, "raid", 0o644, false, Some(Skip::NotExecutable)),
             (Naming::Any, ".raid", 0o755, false, None),
-            (Naming::Hooks, "mail.bak", 0o755, false, Some(Skip::Copy)),
-            (Naming::Hooks, "mail.orig", 0o755, true, None),
-            (Naming::Hooks, "mail.bakery", 0o755, true, None),
+            (Naming::Any, "mail.bak", 0o755, false, Some(Skip::Copy)),
+            (Naming::Any, "mail.orig", 0o755, false, Some(Skip::Copy)),
         ] {
             let folder = tempfile::tempdir().unwrap();
             fs::File::create(folder.path().join(name))

@@ -37,7 +37,7 @@ pub(super) fn channels(notifications: &Notifications) -> Vec<Channel> {
 
 /// The files in `hooks.d`.
 pub(super) fn hooks() -> Listing {
-    list_hooks(&[path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d")], Naming::Hooks)
+    list_hooks(&[path_from(HOOKS_VARIABLE, "/etc/belay/hooks.d")], Naming::Any)
 }
 
 /// Sends a message through all channels in parallel. Returns the result of each, in the same order.
