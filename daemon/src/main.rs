@@ -4,7 +4,6 @@
 
 use belayd::settings::Settings;
 use belayd::shell;
-use belayd::store::Store;
 use clap::Parser;
 use std::process::ExitCode;
 
@@ -12,25 +11,8 @@ use std::process::ExitCode;
 /// administrator has corrected `cluster.conf`.
 const EX_CONFIG: u8 = 78;
 
-fn undo_conversion(settings: &Settings) -> ExitCode {
-    match Store::undo_conversion(&settings.state_dir) {
-        Ok(undone) => {
-            println!("The old store is back, and the converted one is kept as {}.", undone.display());
-            println!("Do this on every upgraded host, then install the older version.");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("belayd: {error}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
 pub(crate) fn main() -> ExitCode {
     let settings = Settings::parse();
-    if settings.undo_conversion {
-        return undo_conversion(&settings);
-    }
     if settings.test_watchdog {
         let Err(error) = belayd::test_watchdog(&settings);
         eprintln!("belayd: {error:#}");

@@ -69,13 +69,9 @@ pub struct Settings {
     /// Where to log [default: the journal under systemd, otherwise stderr].
     #[arg(long, value_enum)]
     pub log: Option<LogTo>,
-    /// For a downgrade to the first release: restore the store that it wrote, and exit. Changes since the upgrade are
-    /// lost. Stop belayd on all hosts first.
-    #[arg(long)]
-    pub undo_conversion: bool,
     /// Let the watchdog reset this host, and measure how long that takes. Drain the host and stop belayd first. The
     /// test asks for confirmation.
-    #[arg(long, conflicts_with = "undo_conversion")]
+    #[arg(long)]
     pub test_watchdog: bool,
 }
 

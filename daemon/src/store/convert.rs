@@ -1,4 +1,4 @@
-//! Converts a store of the first release to the current format, and undoes that for a downgrade.
+//! Converts a store of the first release to the current format.
 //!
 //! The conversion first writes a complete copy of the old store to disk, and then changes the store itself in a single
 //! transaction. After a kill, a power cut or a full disk, the store is therefore either entirely old or entirely
@@ -6,7 +6,7 @@
 
 use super::row::checksum;
 use super::schema::{SCHEMA_VERSION, UPGRADE};
-use super::{FILE_NAME, Store, StoreError, history, load, open};
+use super::{StoreError, history, load, open};
 use belay_engine::state::State;
 use belay_upgrade::{ConversionError, from_first_format};
 use rusqlite::{Connection, params};
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 /// The copy of the store as the first release left it.
 pub(super) const KEPT: &str = "belay.db.layout-1";
-/// The converted store, set aside when the administrator undoes the conversion.
+/// A converted store that a release up to 0.5.0 has set aside for a downgrade.
 pub(super) const UNDONE: &str = "belay.db.undone";
 /// The temporary name of a copy that is being written.
 pub(super) const UNFINISHED: &str = "belay.db.unfinished";
@@ -35,7 +35,7 @@ pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> R
     if state.is_none() && open::layout(conn).map_err(failed)? == SCHEMA_VERSION {
         return Ok(());
     }
-    let kept = save_copy(conn, file, KEPT, 1)?;
+    let kept = save_copy(conn, file)?;
     let failed = |error| write_error(file, &error);
     let tx = conn.unchecked_transaction().map_err(failed)?;
     if !is_true(HAS_NEW_COLUMN)? {
@@ -77,13 +77,13 @@ fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<Sta
 }
 
 /// Copies the store, including the content of SQLite's write-ahead log, into a single file. The copy is renamed to
-/// `name` only when it is complete and synced.
-fn save_copy(conn: &Connection, file: &Path, name: &str, layout: u32) -> Result<PathBuf, StoreError> {
-    let (unfinished, kept) = (file.with_file_name(UNFINISHED), file.with_file_name(name));
+/// [`KEPT`] only when it is complete and synced.
+fn save_copy(conn: &Connection, file: &Path) -> Result<PathBuf, StoreError> {
+    let (unfinished, kept) = (file.with_file_name(UNFINISHED), file.with_file_name(KEPT));
     remove(file, UNFINISHED, &["-journal", ""])?;
     open::create_empty(&unfinished)?;
     let copied = conn.execute("VACUUM INTO CAST(? AS TEXT)", [unfinished.as_os_str().as_encoded_bytes()]);
-    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", layout))
+    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", 1))
     {
         remove(file, UNFINISHED, &["-journal", ""])?;
         return Err(write_error(&unfinished, &error));
@@ -91,33 +91,6 @@ fn save_copy(conn: &Connection, file: &Path, name: &str, layout: u32) -> Result<
     File::open(&unfinished).and_then(|copy| copy.sync_all()).map_err(|error| disk(&unfinished, &error))?;
     rename(&unfinished, &kept)?;
     Ok(kept)
-}
-
-impl Store {
-    /// Restores the copy that the conversion kept, and returns the path under which the converted store is saved.
-    ///
-    /// # Errors
-    /// When a daemon is running, no copy was kept, or the disk is full or fails.
-    pub fn undo_conversion(dir: &Path) -> Result<PathBuf, StoreError> {
-        if !dir.join(KEPT).exists() {
-            return Err(StoreError::NotKept { file: dir.join(KEPT) });
-        }
-        let _lock = open::lock(dir)?;
-        let (conn, file) = open::open(dir)?;
-        let failed = |error| StoreError::from_sqlite(&file, &error);
-        let mut names =
-            std::iter::once(UNDONE.to_owned()).chain((2..=u32::MAX).map(|again| format!("{UNDONE}-{again}")));
-        let free = names.find(|name| !dir.join(name).exists()).unwrap_or_default();
-        let undone = save_copy(&conn, &file, &free, open::layout(&conn).map_err(failed)?)?;
-        // Leaving WAL mode checkpoints the write-ahead log and deletes it. Otherwise SQLite would apply the converted
-        // store's log to the restored file.
-        open::allow_checkpoint(&conn, &file)?;
-        conn.pragma_update(None, "journal_mode", "DELETE").map_err(failed)?;
-        drop(conn);
-        open::sync_directory(dir)?;
-        rename(&dir.join(KEPT), &dir.join(FILE_NAME))?;
-        Ok(undone)
-    }
 }
 
 fn remove(beside: &Path, name: &str, suffixes: &[&str]) -> Result<(), StoreError> {

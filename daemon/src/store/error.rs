@@ -49,12 +49,6 @@ pub enum StoreError {
         /// The first error in `cluster.conf`.
         detail: String,
     },
-    /// There is no conversion to undo.
-    #[error("{file} does not exist, so there is no conversion to undo: check --state-dir", file = file.display())]
-    NotKept {
-        /// The copy that a conversion would have kept.
-        file: PathBuf,
-    },
     /// The file is damaged.
     #[error("{file} is damaged: {detail}", file = file.display())]
     Damaged {

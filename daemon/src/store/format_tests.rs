@@ -78,31 +78,11 @@ fn a_conversion_keeps_position_promise_and_disarming_and_a_private_copy_with_the
 }
 
 #[test]
-fn the_way_back_restores_the_old_store_and_the_next_upgrade_converts_what_it_has_then() {
+fn a_store_whose_conversion_was_undone_may_have_forgotten_a_promise() {
     let dir = old_store();
-    assert!(matches!(Store::undo_conversion(dir.path()), Err(StoreError::NotKept { .. })));
-    // The last two entries lock the services and disarm the cluster.
-    tamper(&dir, "DELETE FROM entries WHERE idx > 24; DELETE FROM events WHERE idx > 24");
-    let before = contents(&dir, FILE_NAME);
-    let (store, _, state) = start(&dir);
-    assert_eq!((state.index(), state.locked()), (Index(24), false));
-    assert!(matches!(Store::undo_conversion(dir.path()), Err(StoreError::InUse { .. })));
-    drop(store);
-    write_to_log(&dir, "UPDATE meta SET value = '9' WHERE key = 'promised'");
-    let converted = contents(&dir, FILE_NAME);
-    Store::undo_conversion(dir.path()).unwrap();
-    assert_eq!((contents(&dir, FILE_NAME), contents(&dir, UNDONE)), (before, converted.clone()));
-
-    let later = old_store();
-    let add = |table| format!("INSERT INTO {table} SELECT * FROM later.{table} WHERE idx > 24;");
-    let file = later.path().join(FILE_NAME);
-    tamper(&dir, &format!("ATTACH '{}' AS later; {}{}", file.display(), add("entries"), add("events")));
+    fs::write(dir.path().join(UNDONE), "").unwrap();
     let (_, loaded, state) = start(&dir);
-    assert!(state.locked());
-    assert!(loaded.lost, "it has forgotten its last promise");
-    assert_eq!(contents(&dir, KEPT), contents(&later, FILE_NAME));
-    assert!(Store::undo_conversion(dir.path()).unwrap().ends_with("belay.db.undone-2"));
-    assert_eq!(contents(&dir, UNDONE), converted);
+    assert!(state.locked() && loaded.lost);
 }
 
 #[test]

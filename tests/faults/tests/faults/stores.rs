@@ -78,16 +78,9 @@ fn opens_whole(commit: &str, version: u64, events: usize, [disabled, frozen]: [&
 }
 
 #[test]
-fn the_stores_of_the_first_release_open_whole_and_can_be_put_back() -> Result<()> {
+fn the_stores_of_the_first_release_open_whole() -> Result<()> {
     let cluster = opens_whole("788ae96", 1, 34, ["web1", "web2"])?;
-    let store = cluster.run.host(1).store();
-    let (old, folder) = (fs::read(store.join("belay.db.layout-1"))?, store.to_string_lossy());
-    let undo = ["belayd", "--undo-conversion", "--state-dir", &folder];
-    ensure!(!cluster.command(1, &undo)?.ok(), "its daemon runs");
-    cluster.stop_daemon(1)?;
-    until("the daemon to end", || Ok(cluster.programs(1, "belayd").is_empty().then_some(())))?;
-    cluster.succeeds(1, &undo)?;
-    ensure!(fs::read(store.join("belay.db"))? == old, "the old store is not back");
+    ensure!(cluster.run.host(1).store().join("belay.db.layout-1").exists(), "the old store was not kept");
     cluster.finish();
     Ok(())
 }
