@@ -24,7 +24,6 @@ mod part;
 mod pool;
 mod portable;
 mod replaced_image;
-mod servers;
 mod signs;
 mod superseded;
 mod values;
@@ -59,8 +58,6 @@ pub use part::{Part, deepest_part};
 pub use pool::Pool;
 pub use portable::{portable, portable_running, without_implicit_watchdog};
 pub use replaced_image::{ReplacedImage, replaced_image};
-#[allow(deprecated)]
-pub use servers::Servers;
 pub use signs::SignsOfLife;
 pub use superseded::{first_media, without_chains};
 pub use values::objections;

@@ -8,7 +8,6 @@
 
 pub mod corosync;
 pub mod definition;
-mod deprecated;
 mod diagnostic;
 pub mod edit;
 mod encoding;

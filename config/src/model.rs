@@ -13,8 +13,6 @@ mod notifications;
 mod placement;
 mod witness;
 
-#[allow(deprecated)]
-pub use crate::deprecated::Abilities;
 use crate::secret::{Masked, is_secret};
 use belay_proto::tree::{ResourceGroup, ResourceKind};
 use belay_proto::value::bracketed;

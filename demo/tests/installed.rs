@@ -83,25 +83,6 @@ fn an_installation_contains_all_files_with_their_final_paths() {
 }
 
 #[test]
-fn the_links_of_earlier_releases_lead_into_the_installed_manual() {
-    let root = tempfile::tempdir().unwrap();
-    install(root.path());
-    let manual = root.path().join("usr/share/doc/belay/docs");
-    let links = fs::read_to_string(checkout().join("tests/release/links.txt")).unwrap();
-    for link in links.lines().filter(|line| !line.starts_with('#')) {
-        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
-        let text = fs::read_to_string(manual.join(page)).expect(link);
-        // `tests/tidy` checks the anchors of a page that has not moved.
-        if checkout().join("docs").join(page).exists() {
-            continue;
-        }
-        let mark = if anchor.is_empty() { "\n## [".to_owned() } else { format!("<a id=\"{anchor}\">") };
-        let target = text.split_once(&mark).and_then(|(_, rest)| rest.split_once("](")?.1.split(['#', ')']).next());
-        assert!(target.is_some_and(|target| manual.join(target).is_file()), "{link}: {text}");
-    }
-}
-
-#[test]
 fn variables_move_files_together_with_the_links_and_units_that_name_them() {
     let root = tempfile::tempdir().unwrap();
     install_with(root.path(), &["BINDIR=/opt/tools", "UNITDIR=/units", "OLD_NAMES=clustat", "OLD_SERVICES="]);

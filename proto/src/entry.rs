@@ -12,10 +12,6 @@ use crate::check::Found;
 use crate::corosync::CorosyncFile;
 use crate::cpu::Cpu;
 use crate::definition::DefinitionText;
-#[allow(deprecated)]
-pub use crate::deprecated::Seen;
-#[allow(deprecated)]
-pub use crate::deprecated::What;
 use crate::disk_claims::{DiskClaims, DomainClaims};
 use crate::disk_lock::{Addresses, HeldLock, LockNews};
 use crate::disks::KnownDisks;

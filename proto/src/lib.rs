@@ -13,7 +13,6 @@ pub mod control;
 pub mod corosync;
 pub mod cpu;
 pub mod definition;
-mod deprecated;
 pub mod disk_claims;
 pub mod disk_lock;
 pub mod disks;
@@ -52,8 +51,6 @@ pub mod tree;
 pub mod value;
 pub mod witness;
 
-#[allow(deprecated)]
-pub use crate::deprecated::{Rule, belongings};
 pub use code::Code;
 pub use corosync::CorosyncFile;
 pub use definition::DefinitionText;

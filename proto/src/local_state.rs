@@ -4,8 +4,6 @@
 //! The cluster replicates it through the log, so that the VM has it on whichever host it starts next.
 
 use crate::definition::DefinitionText;
-#[allow(deprecated)]
-pub use crate::deprecated::Carried;
 use crate::disk_claims::DiskClaims;
 use crate::disk_lock::FormerHosts;
 use crate::disks::KnownDisks;

@@ -5,8 +5,6 @@
 //! those that are behind install a `Snapshot` of it. They then vote to open a term (`Quorate`), apply each `Entry`, and
 //! acknowledge what they have stored (`Persisted`). `engine/src/node/replica/mod.rs` describes the protocol.
 
-#[allow(deprecated)]
-pub use crate::deprecated::Outlived;
 use crate::entry::{Entry, Member};
 use crate::ids::{BootId, Incarnation, Index, NodeId, Term};
 use crate::protocol::{Protocol, Software};

@@ -4,8 +4,6 @@
 //! agent stores that list for as long as the service may be running, and a later version must be able to read it, so
 //! each new field needs a default.
 
-#[allow(deprecated)]
-pub use crate::deprecated::Tree;
 use crate::time::Span;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 pub(super) const FIX: &str = "systemctl enable --now belay-watchdog-driver";
 
-/// The texts of findings are stored in the replicated state, so they keep the path that the manual's page had in 0.4.0.
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     if !host.watchdog {
         return Vec::new();

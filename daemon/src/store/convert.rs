@@ -83,8 +83,7 @@ fn save_copy(conn: &Connection, file: &Path) -> Result<PathBuf, StoreError> {
     remove(file, UNFINISHED, &["-journal", ""])?;
     open::create_empty(&unfinished)?;
     let copied = conn.execute("VACUUM INTO CAST(? AS TEXT)", [unfinished.as_os_str().as_encoded_bytes()]);
-    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", 1))
-    {
+    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", 1)) {
         remove(file, UNFINISHED, &["-journal", ""])?;
         return Err(write_error(&unfinished, &error));
     }

@@ -1,6 +1,6 @@
-//! Keeps the signatures of the public functions that `belay-proto` and `belay-config` had in any release.
+//! Keeps the signatures of the public functions that `belay-proto` and `belay-config` had in the last release.
 //!
-//! The clients in `tests/release/clients` call only some of them. This test reads the source instead, and so covers all.
+//! The client in `tests/release/client.rs` calls only some of them. This test reads the source instead, and so covers all.
 
 #![allow(clippy::unwrap_used)] // The tests' own functions stop a test that cannot go on.
 
@@ -18,10 +18,7 @@ fn each_released_function_keeps_its_signature() {
     std::fs::write(concat!(env!("CARGO_TARGET_TMPDIR"), "/functions.txt"), all).unwrap();
     let recorded = std::fs::read_to_string(root().join(RECORDED)).unwrap();
     let gone = Vec::from_iter(recorded.lines().filter(|line| !present.contains(*line)).map(str::to_owned));
-    refuse(
-        "keep a released function, in deprecated.rs if Belay no longer needs it, and give a new one a new name",
-        &gone,
-    );
+    refuse("keep a released function, or remove it from the list and give the upgrade step in the changelog", &gone);
 }
 
 #[test]

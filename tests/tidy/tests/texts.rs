@@ -57,46 +57,13 @@ fn pages_that_other_files_name_exist() {
                 let (path, anchor) = name.split_once('#').unwrap_or((name, ""));
                 let there = root().join(path);
                 let is_page = there.extension().is_some_and(|ending| ending == "md");
-                if is_page
-                    && !is_stored(&file.path, path)
-                    && !(there.exists() && (anchor.is_empty() || has_heading(&there, anchor)))
-                {
+                if is_page && !(there.exists() && (anchor.is_empty() || has_heading(&there, anchor))) {
                     broken.push(format!("{}:{number}: {name}", file.path));
                 }
             }
         }
     }
     refuse("a page that a file names exists", &broken);
-}
-
-/// Whether a file names a page in a text that becomes part of the replicated state, and so keeps the page's former path.
-fn is_stored(file: &str, page: &str) -> bool {
-    file == "daemon/src/host/watchdog.rs" && page.strip_prefix("docs/") == Some("watchdog.md")
-}
-
-/// An installation has a short page at each former path, which lists the anchors of the pages in its row.
-#[test]
-fn the_links_of_earlier_releases_work_or_have_a_row_in_the_table_of_moved_pages() {
-    let read = |path: &str| std::fs::read_to_string(root().join(path)).unwrap();
-    let (table, links) = (read("packaging/moved-pages"), read("tests/release/links.txt"));
-    let rows = table.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '));
-    let rows: Vec<(&str, &str)> = rows.collect();
-    let manual = root().join("docs");
-    let present = rows.iter().flat_map(|(_, pages)| pages.split_whitespace());
-    let mut broken: Vec<String> = present.filter(|page| !manual.join(page).exists()).map(str::to_owned).collect();
-    for link in links.lines().filter(|line| !line.starts_with('#')) {
-        let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
-        let row = rows.iter().filter(|(former, _)| *former == page);
-        let in_place = manual.join(page).exists().then_some(page);
-        let mut pages = row.flat_map(|(_, pages)| pages.split_whitespace()).chain(in_place);
-        if !pages.any(|page| anchor.is_empty() || has_heading(&manual.join(page), anchor)) {
-            broken.push(link.to_owned());
-        }
-    }
-    refuse(
-        "each released link leads to a page that has its anchor, directly or through packaging/moved-pages",
-        &broken,
-    );
 }
 
 /// A reader has only the repository.

@@ -2,7 +2,6 @@
 
 use super::file::{Content, File};
 use super::layout::Layout;
-use super::moved_pages;
 use crate::shared::console::Failure;
 use std::fs;
 use std::path::Path;
@@ -170,23 +169,6 @@ pub(super) fn from_source_tree(layout: &Layout, tree: &Path) -> Result<Vec<File>
                 files.push(File { path: layout.path(&format!("{place}/{name}")), content: Content::Data(bytes) });
             }
         }
-    }
-    files.extend(former_pages(layout, tree)?);
-    Ok(files)
-}
-
-/// The pages that lead from the manual's former paths to the present ones.
-fn former_pages(layout: &Layout, tree: &Path) -> Result<Vec<File>, Failure> {
-    let read = |path: &Path| fs::read_to_string(path).map_err(|error| Failure::of_file("read", path, &error));
-    let table = read(&tree.join(moved_pages::TABLE))?;
-    let mut files = Vec::new();
-    for (former, present) in moved_pages::rows(&table) {
-        let mut text = moved_pages::HEAD.to_owned();
-        for page in present.split_whitespace() {
-            text.push_str(&moved_pages::section(page, &read(&tree.join("docs").join(page))?));
-        }
-        let path = layout.path(&format!("DOCDIR/docs/{former}"));
-        files.push(File { path, content: Content::Data(text.into_bytes()) });
     }
     Ok(files)
 }

@@ -7,7 +7,6 @@ mod checks;
 mod file;
 mod layout;
 mod list;
-mod moved_pages;
 mod record;
 mod system;
 
