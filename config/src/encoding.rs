@@ -1,18 +1,13 @@
-//! Turns the bytes of a file that people write into text. Files of old clusters and from Windows are not always UTF-8.
+//! Turns the bytes of a file that people write into text.
 
 use belay_proto::text::is_printable;
 use std::borrow::Cow;
 
-const MARK: char = '\u{feff}';
-
-/// The bytes 0x80 to 0x9f of Windows-1252. All others are those of ISO-8859-1.
-const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
-
 /// The bytes are not text.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("line {} is not {encoding} text: save the file as UTF-8", 1 + readable.bytes().take(*at).filter(|byte| *byte == b'\n').count())]
+#[error("line {} is not {encoding} text: {}", 1 + readable.bytes().take(*at).filter(|byte| *byte == b'\n').count(), self.next_step())]
 pub struct NotText {
-    /// The encoding that the file has or claims to have.
+    /// The encoding in which the file was read.
     pub encoding: &'static str,
     /// The text with replacement characters in place of the wrong bytes.
     pub(crate) readable: String,
@@ -20,36 +15,30 @@ pub struct NotText {
     pub(crate) at: usize,
 }
 
-/// Returns the text of a file in UTF-8, UTF-16, or in ISO-8859-1 or Windows-1252 if its first line declares that.
+impl NotText {
+    pub(crate) fn next_step(&self) -> &'static str {
+        if self.encoding == encoding_rs::UTF_8.name() {
+            "convert the file, for example with: iconv -f WINDOWS-1252 -t UTF-8"
+        } else {
+            "save the file as UTF-8"
+        }
+    }
+}
+
+/// Returns the text of a file in UTF-8, or in UTF-16 with a byte order mark.
 ///
-/// The text has no byte order mark and declares no other encoding than UTF-8, so it can be written to a file as it is.
-/// All characters keep their line and column.
+/// The text has no byte order mark and declares no other encoding than UTF-8, so it can be written to a file or given to
+/// libvirt as it is. All characters keep their line and column.
 ///
 /// # Errors
 ///
 /// If a byte has no meaning in the encoding.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [b'<', 0, ..] => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
-        [0xfe, 0xff, ..] | [0, b'<', ..] => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
-        _ if declares(bytes, &["iso-8859-1", "iso_8859-1", "latin1", "latin-1"]) => {
-            Cow::Owned(bytes.iter().copied().map(char::from).collect())
-        }
-        // An editor may have saved the file as UTF-8 without updating the declaration, so valid UTF-8 takes precedence.
-        _ if declares(bytes, &["windows-1252", "cp1252"]) && std::str::from_utf8(bytes).is_err() => {
-            let special = |byte: u8| WINDOWS.chars().nth(byte.checked_sub(0x80)?.into());
-            Cow::Owned(bytes.iter().map(|byte| special(*byte).unwrap_or(char::from(*byte))).collect())
-        }
-        _ => Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| NotText {
-            encoding: "UTF-8",
-            readable: String::from_utf8_lossy(bytes).into_owned(),
-            at: error.valid_up_to(),
-        })?),
-    };
-    let text = match text {
-        Cow::Borrowed(text) => Cow::Borrowed(text.strip_prefix(MARK).unwrap_or(text)),
-        Cow::Owned(text) => Cow::Owned(text.strip_prefix(MARK).map(str::to_owned).unwrap_or(text)),
-    };
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    if has_errors {
+        let at = text.find(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+        return Err(NotText { encoding: encoding.name(), readable: text.into_owned(), at });
+    }
     Ok(match declared(&text).filter(|(_, name)| !name.eq_ignore_ascii_case("UTF-8")) {
         Some((at, name)) => {
             // Pad the shorter name with spaces, so that the columns in findings stay correct for the rest of the line.
@@ -60,6 +49,12 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         }
         None => text,
     })
+}
+
+/// As [`decode`], but with replacement characters for the bytes that are not text.
+#[must_use]
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    decode(bytes).map_or_else(|error| error.readable, Cow::into_owned)
 }
 
 /// Why no password could be read from a file.
@@ -94,30 +89,6 @@ pub fn password(bytes: &[u8]) -> Result<String, NoPassword> {
     }
 }
 
-fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let units = bytes.chunks(2).map(|pair| match pair {
-        [first, second] => number([*first, *second]),
-        // The file has an odd length. A lone surrogate makes the decoder report the error at this position.
-        _ => 0xd800,
-    });
-    let (mut readable, mut wrong) = (String::new(), None);
-    for unit in char::decode_utf16(units) {
-        if unit.is_err() {
-            wrong.get_or_insert(readable.len());
-        }
-        readable.push(unit.unwrap_or(char::REPLACEMENT_CHARACTER));
-    }
-    match wrong {
-        Some(at) => Err(NotText { encoding: "UTF-16", readable, at }),
-        None => Ok(readable),
-    }
-}
-
-fn declares(bytes: &[u8], names: &[&str]) -> bool {
-    let line = String::from_utf8_lossy(&bytes[..bytes.len().min(200)]);
-    declared(&line).is_some_and(|(_, name)| names.iter().any(|known| known.eq_ignore_ascii_case(name)))
-}
-
 /// The encoding that the first line declares, and its position.
 fn declared(text: &str) -> Option<(usize, &str)> {
     let line = text.strip_prefix("<?xml")?.split("?>").next()?;
@@ -143,12 +114,10 @@ mod tests {
     #[test]
     fn every_encoding_gives_the_same_text() {
         let expected = "<?xml version=\"1.0\" encoding='UTF-8'  ?><!-- Müller -->";
-        let marked = format!("{MARK}{TEXT}");
+        let marked = format!("\u{feff}{TEXT}");
         for bytes in [
             TEXT.as_bytes().to_vec(),
             marked.as_bytes().to_vec(),
-            utf16(TEXT, u16::to_le_bytes),
-            utf16(TEXT, u16::to_be_bytes),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
         ] {
@@ -157,17 +126,16 @@ mod tests {
     }
 
     #[test]
-    fn latin1_is_read_if_it_is_declared() {
-        let text =
-            |name: &str| [b"<?xml version='1.0' encoding=\"", name.as_bytes(), b"\"?><!-- M\xfcller -->"].concat();
-        let expected = "<?xml version='1.0' encoding=\"UTF-8\"     ?><!-- Müller -->";
-        assert_eq!(decode(&text("ISO-8859-1")).unwrap(), expected);
-        assert_eq!(decode(&text("UTF-8")).unwrap_err().at, 44);
+    fn latin1_is_refused_with_the_next_step_unless_it_is_ascii() {
+        let text = |name: &[u8]| [b"<?xml version='1.0' encoding=\"ISO-8859-1\"?>\n<!-- ", name, b" -->"].concat();
+        assert_eq!(decode(&text(b"Meyer")).unwrap(), "<?xml version='1.0' encoding=\"UTF-8\"     ?>\n<!-- Meyer -->");
+        let error = decode(&text(b"M\xfcller")).unwrap_err().to_string();
+        assert!(error.starts_with("line 2 is not UTF-8 text") && error.contains("iconv"), "{error}");
     }
 
     #[test]
     fn half_a_character_is_not_text() {
-        assert_eq!(decode(b"<\0a\0b").unwrap_err().at, 2);
+        assert_eq!(decode(b"\xff\xfe<\0a\0b").unwrap_err().at, 2);
     }
 
     proptest! {

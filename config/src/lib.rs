@@ -26,7 +26,7 @@ pub mod template;
 mod without_secrets;
 
 pub use diagnostic::{Diagnostic, Severity};
-pub use encoding::{NoPassword, NotText, decode, password};
+pub use encoding::{NoPassword, NotText, decode, decode_lossy, password};
 pub use limits::{LEVELS_MAX, XmlError, parse_xml, with_levels};
 pub use meaning::means_the_same;
 pub use model::{Cluster, Validated};

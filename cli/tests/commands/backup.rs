@@ -175,9 +175,7 @@ fn a_backup_that_passed_through_a_shell_or_an_editor_is_read_and_protected() {
     let mut forms: Vec<Vec<u8>> =
         vec![FORMAT_1.trim_end().into(), format!("\n{FORMAT_1}\n \n").into(), windows.clone().into()];
     forms.extend([" \t\n", "\r", "\r\r\n"].map(|end| FORMAT_1.replace('\n', end).into()));
-    for text in [FORMAT_1, &windows] {
-        forms.extend([u16::to_le_bytes, u16::to_be_bytes].map(|order| text.encode_utf16().flat_map(order).collect()));
-    }
+    forms.extend([u16::to_le_bytes, u16::to_be_bytes].map(|order| windows.encode_utf16().flat_map(order).collect()));
     for (number, bytes) in forms.iter().enumerate() {
         fs::write(&file, bytes).unwrap();
         assert_eq!(hosts.run(1, &format!("belay backup --check {file}")).to_string(), expected, "form {number}");

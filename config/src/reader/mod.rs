@@ -128,8 +128,7 @@ pub fn read_bytes(file_name: &str, bytes: &[u8]) -> Reading {
             file_name,
             (&error.readable, error.at),
             format!("this byte is not {} text", error.encoding),
-            "convert the file, for example: iconv -f WINDOWS-1252 -t UTF-8; or name its encoding in the first line: \
-             <?xml version=\"1.0\" encoding=\"windows-1252\"?>",
+            error.next_step(),
         ),
     }
 }

@@ -65,19 +65,12 @@ fn check_attributes(element: Xml<'_>, rule: &ElementSchema, findings: &mut Findi
     }
 }
 
-/// Warns of invisible, look-alike or wrongly encoded characters in a value. The value looks right, but a VM with such a
+/// Warns of invisible or look-alike characters in a value. The value looks right, but a VM with such a
 /// name is never found, and such a password never works.
 fn check_characters(element: Xml<'_>, attribute: Attribute<'_, '_>, findings: &mut Findings<'_>) {
     let (name, value) = (attribute.name(), attribute.value());
-    // Mojibake: the two UTF-8 bytes of a letter were decoded as ISO-8859-1.
-    let twice_encoded = value.split('Ã').skip(1).any(|rest| rest.starts_with(|c| matches!(c, '\u{80}'..='\u{bf}')));
-    let (found, help) = match misleading(value) {
-        _ if twice_encoded => {
-            ("a letter in a wrong encoding".to_owned(), "compare the file's encoding with its first line")
-        }
-        Some(c) => (described(c), "it may come from a web page or a word processor: type the value again"),
-        None => return,
-    };
+    let Some(found) = misleading(value).map(described) else { return };
+    let help = "it may come from a web page or a word processor: type the value again";
     let message = if !secret::parts(element, attribute).is_empty() {
         format!("{name} has a character that is invisible, or looks like another one")
     } else {

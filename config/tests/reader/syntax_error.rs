@@ -81,10 +81,8 @@ fn bytes_that_are_not_utf8_are_an_error_with_a_place() {
 #[test]
 fn a_file_in_another_encoding_is_read() {
     let file = super::with("").replace("<cluster name=\"alpha\"", "<cluster name=\"Müller\"");
-    let latin1 = format!("<?xml version='1.0' encoding='ISO-8859-1'?>{file}");
-    let latin1: Vec<u8> = latin1.chars().map(|letter| u8::try_from(letter).unwrap()).collect();
     let utf16: Vec<u8> = format!("\u{feff}{file}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for bytes in [file.as_bytes(), format!("\u{feff}{file}").as_bytes(), &latin1, &utf16] {
+    for bytes in [file.as_bytes(), format!("\u{feff}{file}").as_bytes(), &utf16] {
         let reading = read_bytes("f", bytes);
         assert_eq!(reading.cluster.as_ref().map(|cluster| cluster.name.as_str()), Some("Müller"), "{reading:?}");
         assert!(reading.diagnostics.is_empty());

@@ -2,7 +2,7 @@
 
 use super::{found, model, said, with, with_rm};
 use belay_config::definition::{VmDefinition, objections};
-use belay_config::{NoPassword, Reading, corosync, decode, password, read};
+use belay_config::{NoPassword, Reading, corosync, password, read};
 use belay_proto::{Protocol, ServiceName, Span};
 
 fn vm(attributes: &str) -> String {
@@ -108,7 +108,6 @@ fn a_misleading_character_is_shown_except_in_a_password() {
     assert_eq!(said(&text), ["warning: name='mail<U+200B>' has an invisible character (U+200B)"]);
     assert!(model(&text).services.contains_key(&ServiceName::vm("mail\u{200b}").unwrap()));
     assert!(said(&vm("xmlfile='/vms/web\u{2013}1.xml'"))[0].ends_with("a typographic dash (U+2013)"));
-    assert!(said(&vm("path='/BÃ¼ro'"))[0].ends_with("wrong encoding"));
     let text = with("").replace("s3cret", "s3cret\u{a0}");
     assert_eq!(said(&text), ["warning: passwd has a character that is invisible, or looks like another one"]);
 }
@@ -147,14 +146,6 @@ fn xml_from_a_word_processor_or_a_terminal_is_refused_with_the_cause() {
 }
 
 #[test]
-fn windows_1252_is_read_if_it_is_declared() {
-    let first = "<?xml version='1.0' encoding='Windows-1252'?>".as_bytes();
-    for rest in [b"<a>\x80 \xfc \x9f</a>", "<a>€ ü Ÿ</a>".as_bytes()] {
-        assert!(decode(&[first, rest].concat()).unwrap().ends_with("<a>€ ü Ÿ</a>"));
-    }
-}
-
-#[test]
 fn a_password_is_the_same_from_each_editor() {
     let utf16: Vec<u8> = "\u{feff}sé cret \r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in ["sé cret ".as_bytes(), "\u{feff}sé cret \r\n".as_bytes(), "\nsé cret \n \n".as_bytes(), &utf16] {
@@ -162,7 +153,7 @@ fn a_password_is_the_same_from_each_editor() {
     }
     assert_eq!(password(b"fence\nsecret\n"), Err(NoPassword::Lines(2)));
     assert_eq!(password(b"a\0b\0"), Err(NoPassword::Invisible));
-    assert_eq!(password(b"s\xe9cret").unwrap_err().to_string(), "line 1 is not UTF-8 text: save the file as UTF-8");
+    assert!(password(b"s\xe9cret").unwrap_err().to_string().starts_with("line 1 is not UTF-8 text: convert the file"));
 }
 
 #[test]

@@ -11,9 +11,9 @@ use crate::control::HostFiles;
 use belay_config::edit::{self, Edit};
 use belay_engine::node::Event;
 use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
+use belay_system::file::Access;
 use belay_system::lock;
 use belay_system::{rename_to_backup, replace_text};
-use std::borrow::Cow;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -104,9 +104,8 @@ impl Shell {
                 })?;
                 // If `cluster.conf` is a symbolic link, replace its target.
                 let place = path.canonicalize().unwrap_or_else(|_| path.clone());
-                let edited = read(&place);
-                if edited != text {
-                    set_aside(&kept.with_file_name("reverted"), &edited)?;
+                if place.exists() && read(&place) != text {
+                    set_aside(&place, &kept.with_file_name("reverted"))?;
                 }
                 replace_text(&place, &text, fs::metadata(&place).ok().as_ref()).map_err(cannot_write(&place))?;
                 writing.note(&place, &text);
@@ -181,18 +180,18 @@ fn cannot_write(file: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("cannot write {}: {error}", file.display())
 }
 
-/// Saves an administrator's text in `file`. A different text that is already there is first renamed to `NAME.old1`, or
-/// the next free name.
-fn set_aside(file: &Path, text: &str) -> Result<(), String> {
-    if file.exists() && read(file) != text {
-        rename_to_backup(file).map_err(cannot_write(file))?;
+/// Copies the bytes of an administrator's file to `kept`. A different file that is already there is first renamed to
+/// `NAME.old1`, or the next free name.
+fn set_aside(edited: &Path, kept: &Path) -> Result<(), String> {
+    let bytes = fs::read(edited).map_err(|error| format!("cannot read {}: {error}", edited.display()))?;
+    if kept.exists() && fs::read(kept).ok().as_ref() != Some(&bytes) {
+        rename_to_backup(kept).map_err(cannot_write(kept))?;
     }
-    replace_text(file, text, None).map_err(cannot_write(file))
+    belay_system::file::replace(kept, bytes, Access::PRIVATE).map_err(cannot_write(kept))
 }
 
 fn read(path: &Path) -> String {
-    let bytes = fs::read(path).unwrap_or_default();
-    belay_config::decode(&bytes).map(Cow::into_owned).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned())
+    belay_config::decode_lossy(&fs::read(path).unwrap_or_default())
 }
 
 /// Archives one version of a text, and prunes the oldest versions beyond `KEPT`.
@@ -241,7 +240,7 @@ fn replace(
     let is_edited = old.is_some() && written.is_edited(&path, known) && edited != text && !applied();
     let kept = folder.join("edited");
     if is_edited {
-        set_aside(&kept, &edited)?;
+        set_aside(&path, &kept)?;
     }
     replace_text(&path, text, old.as_ref()).map_err(cannot_write(&path))?;
     written.note(&path, text);
@@ -290,6 +289,15 @@ mod tests {
     }
 
     #[test]
+    fn an_edited_file_that_is_not_text_is_kept_byte_for_byte() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("cluster.conf");
+        fs::write(&path, b"B\xfcro").unwrap();
+        replace(&path, 2, "new", "old", folder.path(), &mut Written::default()).unwrap();
+        assert_eq!(fs::read(folder.path().join("edited")).unwrap(), b"B\xfcro");
+    }
+
+    #[test]
     fn a_number_that_is_used_again_costs_no_text() {
         let folder = tempfile::tempdir().unwrap();
         (2..=KEPT as u64 + 1).for_each(|version| archive(folder.path(), version, "lost").unwrap());
@@ -314,7 +322,8 @@ mod tests {
     fn each_edited_text_is_saved_once() {
         let folder = tempfile::tempdir().unwrap();
         for text in ["first", "second", "second"] {
-            set_aside(&folder.path().join("reverted"), text).unwrap();
+            fs::write(folder.path().join("edited"), text).unwrap();
+            set_aside(&folder.path().join("edited"), &folder.path().join("reverted")).unwrap();
         }
         let saved = ["reverted", "reverted.old1", "reverted.old2"].map(|name| read(&folder.path().join(name)));
         assert_eq!(saved, ["second", "first", ""]);

@@ -8,7 +8,6 @@ use belay_proto::local_state::Part;
 use belay_proto::{ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Read;
@@ -76,7 +75,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Content, Unusable> {
     if bytes.trim_ascii().is_empty() {
         return Err(Unusable::Damaged("it is empty"));
     }
-    let text = decode(bytes);
+    // The checksum reports bytes that are not text as damage.
+    let text = belay_config::decode_lossy(bytes).replace("\r\n", "\n");
     let rest = text.trim_ascii_start().strip_prefix(BEGINNING).ok_or(Unusable::Foreign)?;
     let (first, json) = rest.split_once(['\r', '\n']).unwrap_or((rest, ""));
     let (format, sum) = first.trim_ascii_end().split_once(' ').unwrap_or((first, ""));
@@ -95,19 +95,6 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Content, Unusable> {
         _ if !is_intact => Err(Unusable::Damaged("its content does not match its checksum")),
         parsed => parsed.map_err(|_| Unusable::Damaged("its content is not that of a backup")),
     }
-}
-
-/// Decodes UTF-8 or UTF-16, with or without a byte order mark. Invalid bytes are replaced, so that the checksum reports
-/// the damage.
-fn decode(bytes: &[u8]) -> String {
-    // Without a byte order mark, the decoder recognises UTF-16 only in XML. So detect it by the `b` of the header, and
-    // add the mark.
-    let marked = match bytes {
-        [b'b', 0, ..] => Cow::Owned([&[0xff, 0xfe], bytes].concat()),
-        [0, b'b', ..] => Cow::Owned([&[0xfe, 0xff], bytes].concat()),
-        _ => Cow::Borrowed(bytes),
-    };
-    belay_config::decode(&marked).unwrap_or_else(|_| String::from_utf8_lossy(bytes)).replace("\r\n", "\n")
 }
 
 /// Normalises the JSON to the form in which it was written, so that its checksum matches again.

@@ -4,7 +4,7 @@
 use super::findings::cluster_of;
 use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, corosync_conf};
-use belay_config::{Cluster, corosync, decode, edit};
+use belay_config::{Cluster, corosync, edit};
 use belay_proto::NodeId;
 use belay_system::program::Program;
 use belay_system::{addresses, is_own};
@@ -18,7 +18,7 @@ const KEY_BYTES: usize = 256;
 pub(crate) fn present() -> String {
     let bytes = std::fs::read(corosync_conf()).unwrap_or_default();
     // Corosync accepts any bytes in a comment, so a file that cannot be decoded may still be valid.
-    decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes)).into_owned()
+    belay_config::decode_lossy(&bytes)
 }
 
 /// The text of this host's `corosync.conf`, if an administrator wrote it. Belay does not change such a file.

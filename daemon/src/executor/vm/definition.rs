@@ -113,12 +113,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("web1.xml");
         let vm = in_file(file.to_str().unwrap());
-        let utf16 = "\u{feff}<a>Büro</a>".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for bytes in [b"<?xml version='1.0' encoding='ISO-8859-1'?><a>B\xfcro</a>".to_vec(), utf16] {
-            fs::write(&file, bytes).unwrap();
-            let text = definitions().read("web1", &vm).await.unwrap();
-            assert!(text.ends_with("<a>Büro</a>") && text.starts_with('<') && !text.contains("8859"), "{text}");
-        }
+        let utf16 = "\u{feff}<?xml version='1.0' encoding='UTF-16'?><a>Büro</a>".encode_utf16();
+        fs::write(&file, Vec::from_iter(utf16.flat_map(u16::to_le_bytes))).unwrap();
+        let text = definitions().read("web1", &vm).await.unwrap();
+        assert_eq!(text, "<?xml version='1.0' encoding='UTF-8' ?><a>Büro</a>");
         fs::write(&file, b"<a>\nB\xfcro</a>").unwrap();
         let error = definitions().read("web1", &vm).await.unwrap_err().to_string();
         assert!(error.contains("line 2 is not UTF-8 text"), "{error}");
