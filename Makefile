@@ -132,7 +132,7 @@ endure: ## random operations and faults on real hosts, audited after each round 
 	@packaging/install-prerequisites storage
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	tests/lab/system trixie
-	$(if $(filter 1,$(UPGRADE)),tests/release/build packages $(lastword $(RELEASES)))
+	$(if $(filter 1,$(UPGRADE)),tests/release/build packages)
 	BELAY_ENDURE_SEED=$(or $(SEED),$$(date +%s)) $(foreach name,SETUP MINUTES FROM ROUNDS UPGRADE,BELAY_ENDURE_$(name)=$($(name))) \
 	    $(LAB) --ignored endure/
 silence: MINUTES ?= 122
@@ -140,18 +140,17 @@ silence: ## how long a healthy Linux guest gives no sign of life, in target/sile
 	@packaging/install-prerequisites test
 	tests/lab/linux/make
 	tests/lab/linux/silence $(BUILT)/guest $(BUILT)/silence $(MINUTES)
-RELEASES = $(shell cut -d ' ' -f 1 tests/release/commits)
-record-release: ## records how the releases answer tests/release/calls.txt. RELEASE=0.3.0: only that one
+record-release: ## records how the last release answers tests/release/calls.txt
 	@packaging/install-prerequisites test
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
-	tests/release/build packages $(RELEASE)
-	for release in $(or $(RELEASE),$(RELEASES)); do BELAY_RECORD=$$release $(LAB) --ignored calls_record/ || exit; done
+	tests/release/build packages
+	$(LAB) --ignored calls_record/
 
 bench: ## this build beside the last release (slow); marks what has become dearer. It needs root and an idle machine
 ## PARTS selects from: instructions growth log idle failover status death. `guests` runs only if it is named. BENCH_ROUNDS=3
 ## growth takes BENCH_VMS=10000, BENCH_ONLY=plain or rules, and BENCH_KEEP=1 to keep the logs
 	@packaging/install-prerequisites bench
-	tests/release/build optimised $(lastword $(RELEASES))
+	tests/release/build optimised
 	$(CARGO) build --release --locked $(addprefix --package ,$(DEMO_CRATES) belay-agent-resources belay-benches)
 	$(BUILT)/release/belay-benches $(PARTS)
 bench-hosts: ## real corosync: a cold start, a reload, the loss of four hosts, an upgrade (BENCH_HOSTS=32 BENCH_VMS=1000 BENCH_TOKEN=7000)

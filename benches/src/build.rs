@@ -21,8 +21,8 @@ impl Build {
     /// # Errors
     /// When it has not been built.
     pub fn released() -> Result<Self> {
-        let programs = released::file(released::BUILD, released::OPTIMISED)?;
-        Ok(Self { name: released::versions().last().unwrap_or_default(), programs, in_lab: released::OPTIMISED })
+        let programs = released::file(released::OPTIMISED)?;
+        Ok(Self { name: released::version(), programs, in_lab: released::OPTIMISED })
     }
 
     /// The programs that were built together with this one.

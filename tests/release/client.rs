@@ -1,4 +1,4 @@
-//! A client that was written against 0.5.0. Never change it.
+//! A client that was written against 0.5.0. Change it only for the next release.
 
 use belay_config::definition::{disks_without_flushes, fixed_ports};
 use belay_config::fence_call::{self, Power};

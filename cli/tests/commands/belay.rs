@@ -1,8 +1,8 @@
 //! `belay`'s own commands.
 
 use crate::support::{
-    CommandOutput, Daemon, Script, TestCluster, alpha, binary, event, repeated, run, run_answering, run_on_terminal,
-    said, service, set_alarms, verdict,
+    CommandOutput, Daemon, Script, TestCluster, alpha, binary, completed, event, repeated, run, run_answering,
+    run_on_terminal, said, service, set_alarms, verdict,
 };
 use belay_proto::alarm::AlarmKind;
 use belay_proto::control::{Disarmed, HostVerdict, Phase, Status};
@@ -59,7 +59,8 @@ fn without_quorum_only_members_that_answer_are_online() {
 fn the_status_as_json_is_the_daemons_reply() {
     let world = TestCluster::new(Script::new(alpha()));
     let said = run(world.socket(), 80, "belay status --json");
-    assert_eq!(serde_json::from_str::<Status>(&said.out).unwrap(), alpha());
+    let reply = Status { services: alpha().services.iter().map(completed).collect(), ..alpha() };
+    assert_eq!(serde_json::from_str::<Status>(&said.out).unwrap(), reply);
 }
 
 #[test]

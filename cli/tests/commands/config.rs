@@ -275,10 +275,10 @@ fn a_file_in_latin_1_does_not_stop_the_daemon_and_is_kept_by_a_revert() {
     let mut hosts = Hosts::start();
     let latin1 = [CONF.as_bytes(), b"<!-- B\xfcro -->"].concat();
     hosts.kill(2);
-    std::fs::write(hosts.conf(2), &latin1).unwrap();
+    fs::write(hosts.conf(2), &latin1).unwrap();
     hosts.boot(2, "boot2");
     hosts.until("the alarm", || hosts.run(2, "belay status").out.contains("[config-refused]"));
     let revert = said(&hosts.command(2, "belay config revert").env_remove("BELAY_CONFIG").output().unwrap());
     assert_eq!((revert.status, hosts.read(2).as_str()), (0, CONF), "{revert}");
-    assert_eq!(std::fs::read(hosts.kept(2, "reverted")).unwrap(), latin1);
+    assert_eq!(fs::read(hosts.kept(2, "reverted")).unwrap(), latin1);
 }

@@ -222,7 +222,7 @@ impl Cluster {
 /// The directory with Belay's packages of a build.
 #[must_use]
 pub fn packages(build: &str) -> PathBuf {
-    released::version(build).map_or_else(|| target().join("package").join(build), released::folder).join("deb")
+    if build == released::BUILD { released::folder() } else { target().join("package").join(build) }.join("deb")
 }
 
 /// Packages a build if it is newer than its packages, and returns their directory. This compiles nothing, because a
@@ -232,10 +232,10 @@ pub fn packages(build: &str) -> PathBuf {
 /// When that build (`debug`, `release` or [`released::BUILD`]) is missing.
 pub fn make_packages(build: &str) -> Result<PathBuf> {
     if build == released::OPTIMISED {
-        return Ok(released::file(released::BUILD, build)?.join("deb"));
+        return Ok(released::file(build)?.join("deb"));
     }
-    if released::version(build).is_some() {
-        return released::file(build, "deb");
+    if build == released::BUILD {
+        return released::file("deb");
     }
     make(build, &["pack-deb", "CONSOLE=0"]).context("no packages; build belayd, belay and its agents first")?;
     Ok(packages(build))

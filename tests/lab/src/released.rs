@@ -1,48 +1,38 @@
-//! The releases, as `tests/release/build` makes them from git's history. Wherever the lab asks for a build, a release
-//! is named by its version.
+//! The last release, as `tests/release/build` makes it from git's history.
 
 use crate::lab::target;
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use std::fs;
 use std::path::PathBuf;
 
-/// Another name for the last release.
+/// Its name, wherever the lab asks for a build.
 pub const BUILD: &str = "released";
 
-/// The name for a release build of the last release, which only benchmarks use, and of its folder.
+/// The name for its release build, which only benchmarks use, and of that build's folder.
 pub const OPTIMISED: &str = "optimised";
 
-fn versions_and_commits() -> impl DoubleEndedIterator<Item = (&'static str, &'static str)> {
-    include_str!("../../release/commits").lines().filter_map(|line| line.split_once(' '))
+fn version_and_commit() -> (&'static str, &'static str) {
+    include_str!("../../release/commits").lines().rev().find_map(|line| line.split_once(' ')).unwrap_or_default()
 }
 
-fn find(build: &str) -> Option<(&'static str, &'static str)> {
-    versions_and_commits().rfind(|(version, _)| build == BUILD || build == *version)
-}
-
-/// The versions of all releases, oldest first.
-pub fn versions() -> impl Iterator<Item = &'static str> {
-    versions_and_commits().map(|(version, _)| version)
-}
-
-/// The version of a build, if the build is a release.
+/// Its version.
 #[must_use]
-pub fn version(build: &str) -> Option<&'static str> {
-    find(build).map(|(version, _)| version)
+pub fn version() -> &'static str {
+    version_and_commit().0
 }
 
-pub(crate) fn folder(version: &str) -> PathBuf {
-    target().join(BUILD).join(version)
+pub(crate) fn folder() -> PathBuf {
+    target().join(BUILD).join(version())
 }
 
-/// A program of a release, its packages (`deb`), or a file below its sources (`src`).
+/// One of its programs, its packages (`deb`), or a file below its sources (`src`).
 ///
 /// # Errors
-/// When the release is unknown or not built.
-pub fn file(build: &str, name: &str) -> Result<PathBuf> {
-    let (version, commit) = find(build).with_context(|| format!("tests/release/commits has no release {build}"))?;
-    let file = folder(version).join(name);
-    let is_current = fs::read_to_string(folder(version).join("commit")).is_ok_and(|built| built.trim() == commit);
+/// When the release is not built.
+pub fn file(name: &str) -> Result<PathBuf> {
+    let file = folder().join(name);
+    let is_current =
+        fs::read_to_string(folder().join("commit")).is_ok_and(|built| built.trim() == version_and_commit().1);
     ensure!(is_current && file.exists(), "{} is missing or old: run tests/release/build", file.display());
     Ok(file)
 }

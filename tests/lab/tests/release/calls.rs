@@ -1,6 +1,5 @@
-//! The calls of `tests/release/calls.txt` get the answers that the releases gave. One pass over the calls checks all
-//! releases. The ignored suite `calls_record` asks a cluster of one release, and writes its answers to
-//! `tests/release/answers`.
+//! The calls of `tests/release/calls.txt` get the answers that the last release gave. The ignored suite `calls_record`
+//! asks a cluster of that release, and writes `tests/release/answers.txt`.
 
 use super::answers::{Answer, Kind};
 use super::files::{self, Call, Item};
@@ -28,12 +27,11 @@ const REFUSAL: &str = "which this build does not know";
 const VMS: [&str; 4] = ["web1", "web2", "db1", "stray"];
 
 pub(crate) fn tests() -> Vec<Trial> {
-    let ours = Suite::new("calls", || boot(NEW)).scene("calls get the answers of each release", compare);
+    let ours = Suite::new("calls", || boot(NEW)).scene("calls get the answers of the last release", compare);
     let theirs = Suite::new("calls_old_client", || boot(NEW))
         .scene("the client of the last release works within its listed limits", with_old_client);
-    let recording = Suite::new("calls_record", || boot(release_to_record()?))
-        .ignored()
-        .scene("a release answers the calls", record);
+    let recording =
+        Suite::new("calls_record", || boot(released::BUILD)).ignored().scene("the release answers the calls", record);
     [ours, theirs, recording].into_iter().flat_map(Suite::tests).collect()
 }
 
@@ -103,11 +101,11 @@ fn act(cluster: &Cluster, host: &Host, action: &str) -> Result<Output> {
     Ok(Output { code: Some(0), stdout: String::new(), stderr: String::new(), took: began.elapsed() })
 }
 
-/// Describes how an answer breaks that of a release.
-fn difference(call: &Call, output: &Output, release: &str, expected: &Answer) -> Option<String> {
+/// Describes how an answer breaks that of the release.
+fn difference(call: &Call, output: &Output, expected: &Answer) -> Option<String> {
     let answer = Answer::of(call.kind, output);
     (!answer.is_equivalent(call.kind, expected))
-        .then(|| format!("\n{release} {}\nexpected:\n{expected}now:\n{answer}", call.line))
+        .then(|| format!("\n{}\nexpected:\n{expected}now:\n{answer}", call.line))
 }
 
 /// The calls stop and start these VMs, and let Belay write a `corosync.conf` for hosts that have no key.
@@ -118,15 +116,12 @@ fn expect_side_effects() {
 
 fn compare(cluster: &Cluster) -> Result<()> {
     expect_side_effects();
-    let promises = released::versions().map(|release| Ok((release, files::promised(release)?.into_iter())));
-    let (mut promises, mut differences) = (promises.collect::<Result<Vec<_>>>()?, String::new());
-    for call in files::calls()? {
-        let output = run(cluster, &call, "$PATH").with_context(|| format!("differences so far:\n{differences}"))?;
-        for (release, answers) in promises.iter_mut().filter(|(release, _)| call.releases.contains(release)) {
-            differences.extend(difference(&call, &output, release, &answers.next().context("no answer")?.answer));
-        }
+    let mut differences = String::new();
+    for (call, promised) in files::calls()?.iter().zip(files::promised()?) {
+        let output = run(cluster, call, "$PATH").with_context(|| format!("differences so far:\n{differences}"))?;
+        differences.extend(difference(call, &output, &promised.answer));
     }
-    ensure!(differences.is_empty(), "answers differ from the releases; see tests/release/README.md:\n{differences}");
+    ensure!(differences.is_empty(), "answers differ from the release; see tests/release/README.md:\n{differences}");
     cluster.check_guests()
 }
 
@@ -134,8 +129,7 @@ fn compare(cluster: &Cluster) -> Result<()> {
 /// must list exactly these commands, so that the test fails when another one stops working.
 fn with_old_client(cluster: &Cluster) -> Result<()> {
     expect_side_effects();
-    let release = released::version(released::BUILD).context("no release")?;
-    cluster.lab.share(&released::file(release, "belay")?)?;
+    cluster.lab.share(&released::file("belay")?)?;
     let exchange = format!(
         "mkdir {NEW_CLIENT} && mv /usr/bin/belay {NEW_CLIENT} && install {SHARED}/belay /usr/bin && \
          for name in $(find /usr/sbin -lname '*/belay' -printf '%f '); do ln -s belay {NEW_CLIENT}/$name; done"
@@ -144,8 +138,8 @@ fn with_old_client(cluster: &Cluster) -> Result<()> {
     let limits = files::exceptions("old-client.txt")?;
     let mut unused: BTreeSet<&str> = limits.iter().map(|limit| limit.line.as_str()).collect();
     let mut differences = String::new();
-    let answers = files::recorded(release)?.into_iter().zip(files::promised(release)?);
-    for (call, (recorded, promised)) in files::calls_of(release)?.iter().zip(answers) {
+    let answers = files::recorded()?.into_iter().zip(files::promised()?);
+    for (call, (recorded, promised)) in files::calls()?.iter().zip(answers) {
         // The calls of Varlink use no client, and no later call needs their effects.
         if call.command.contains("varlink ") {
             continue;
@@ -168,7 +162,7 @@ fn with_old_client(cluster: &Cluster) -> Result<()> {
             continue;
         }
         // A correction reaches the old client only if it was made in the daemon, so both answers are right.
-        let differs = |item: &Item| difference(call, &output, release, &item.answer);
+        let differs = |item: &Item| difference(call, &output, &item.answer);
         if let Some(text) = differs(&promised).and(differs(&recorded)) {
             match limits.iter().find(|limit| limit.line == call.line && differs(limit).is_none()) {
                 Some(limit) => _ = unused.remove(limit.line.as_str()),
@@ -183,18 +177,13 @@ fn with_old_client(cluster: &Cluster) -> Result<()> {
     cluster.check_guests()
 }
 
-fn release_to_record() -> Result<&'static str> {
-    let named = std::env::var("BELAY_RECORD").unwrap_or_default();
-    released::version(&named).context("BELAY_RECORD names no release: use `make record-release`")
-}
-
 fn record(cluster: &Cluster) -> Result<()> {
     expect_side_effects();
-    let release = release_to_record()?;
+    let release = released::version();
     // A recording that fails leaves its beginning for diagnosis. The comparison refuses such an incomplete file.
-    let mut file = fs::File::create(files::path(&format!("answers/{release}.txt")))?;
+    let mut file = fs::File::create(files::path("answers.txt"))?;
     writeln!(file, "# The answers of Belay {release}, written by `make record-release`. Do not edit them.")?;
-    for call in files::calls_of(release)? {
+    for call in files::calls()? {
         write!(file, "{}\n{}", call.line, Answer::of(call.kind, &run(cluster, &call, "$PATH")?))?;
     }
     Ok(())

@@ -4,7 +4,6 @@
 use super::answers::{Answer, Kind};
 use anyhow::{Context, Result, bail, ensure};
 use belay_lab::lab::repository;
-use belay_lab::released;
 use std::fs;
 use std::path::PathBuf;
 
@@ -22,8 +21,6 @@ pub(crate) struct Call {
     pub(crate) kind: Kind,
     pub(crate) host: &'static str,
     pub(crate) command: String,
-    /// The releases whose answers later builds must keep.
-    pub(crate) releases: Vec<&'static str>,
 }
 
 impl Call {
@@ -31,22 +28,12 @@ impl Call {
         let (head, command) = line.split_once("$ ").context("a call has the form `KIND$ COMMAND`")?;
         let mut words = head.split(' ');
         let kind = words.next().and_then(Kind::named).context("unknown kind of call")?;
-        let (mut host, mut releases) = (super::HOSTS[0].0, Vec::from_iter(released::versions()));
-        for word in words {
-            if let Some((name, _)) = super::HOSTS.iter().find(|(name, _)| *name == word) {
-                host = name;
-            } else if let Some(first) = releases.iter().position(|version| word.strip_suffix('+') == Some(version)) {
-                releases.drain(..first);
-            } else {
-                bail!("`{word}` is neither a host nor a release followed by +");
-            }
-        }
-        if command.contains("BELAY_COMPAT=0.2 ") {
-            // 0.2.0 gives these answers anyway, and 0.3.0 ignores the variable.
-            releases.retain(|version| *version != "0.3.0");
-        }
-        ensure!(!releases.is_empty(), "the call belongs to no release");
-        Ok(Self { line: line.to_owned(), kind, host, command: command.to_owned(), releases })
+        let mut hosts = super::HOSTS.iter().map(|(name, _)| *name);
+        let host = match words.next() {
+            Some(word) => hosts.find(|name| *name == word).with_context(|| format!("`{word}` is no host"))?,
+            None => super::HOSTS[0].0,
+        };
+        Ok(Self { line: line.to_owned(), kind, host, command: command.to_owned() })
     }
 }
 
@@ -75,10 +62,6 @@ pub(crate) fn calls() -> Result<Vec<Call>> {
     items("calls.txt")?.iter().map(parse).collect()
 }
 
-pub(crate) fn calls_of(release: &str) -> Result<Vec<Call>> {
-    Ok(calls()?.into_iter().filter(|call| call.releases.contains(&release)).collect())
-}
-
 /// A list in which each item needs a reason.
 pub(crate) fn exceptions(name: &str) -> Result<Vec<Item>> {
     let items = items(name)?;
@@ -88,30 +71,26 @@ pub(crate) fn exceptions(name: &str) -> Result<Vec<Item>> {
     Ok(items)
 }
 
-/// The answers that a release gave, in the order of its calls.
-pub(crate) fn recorded(release: &str) -> Result<Vec<Item>> {
-    let (calls, answers) = (calls_of(release)?, items(&format!("answers/{release}.txt"))?);
+/// The answers that the release gave, in the order of the calls.
+pub(crate) fn recorded() -> Result<Vec<Item>> {
+    let (calls, answers) = (calls()?, items("answers.txt")?);
     ensure!(
         !calls.is_empty() && calls.iter().map(|call| &call.line).eq(answers.iter().map(|answer| &answer.line)),
-        "calls.txt has changed since {release} was recorded: run `make record-release RELEASE={release}`"
+        "calls.txt has changed since the answers were recorded: run `make record-release`"
     );
     Ok(answers)
 }
 
-/// The recorded answers of a release, in which the corrections have replaced those that were wrong.
-pub(crate) fn promised(release: &str) -> Result<Vec<Item>> {
-    let mut answers = recorded(release)?;
+/// The recorded answers, in which the corrections have replaced those that were wrong.
+pub(crate) fn promised() -> Result<Vec<Item>> {
+    let mut answers = recorded()?;
     for correction in exceptions("corrections.txt")? {
-        let (version, line) = correction.line.split_once(' ').unwrap_or_default();
-        ensure!(released::version(version).is_some(), "corrections.txt: `{}` names no release", correction.line);
-        if version != release {
-            continue;
-        }
+        let line = correction.line.as_str();
         let Some(old) = answers.iter_mut().rfind(|answer| answer.line == line) else {
-            bail!("corrections.txt: `{line}` names no call of {release}");
+            bail!("corrections.txt: `{line}` names no call");
         };
         let is_needless = correction.answer.is_equivalent(Call::parse(line)?.kind, &old.answer);
-        ensure!(!is_needless, "corrections.txt: {release} already answers `{line}` like that, so remove the entry");
+        ensure!(!is_needless, "corrections.txt: the release already answers `{line}` like that, so remove the entry");
         old.answer = correction.answer;
     }
     Ok(answers)

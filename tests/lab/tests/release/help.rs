@@ -78,9 +78,9 @@ impl Commands {
         lines
     }
 
-    /// The commands and flags that no call of this release uses.
-    pub(crate) fn uncalled(&self, release: &str) -> Result<BTreeSet<String>> {
-        let calls = files::calls_of(release)?;
+    /// The commands and flags that no call uses.
+    pub(crate) fn uncalled(&self) -> Result<BTreeSet<String>> {
+        let calls = files::calls()?;
         let simple_commands = calls.iter().flat_map(|call| call.command.split([';', '|', '&', '(', ')']));
         let used: BTreeSet<String> = simple_commands.flat_map(|simple| self.used_by(simple)).collect();
         let mut uncalled = BTreeSet::new();

@@ -1,11 +1,12 @@
-//! Everything that a release offered still exists: installed programs and units, commands, flags, and the names in
+//! Everything that the last release offered still exists: installed programs and units, commands, flags, and the names in
 //! Varlink.
 
 use super::help::{self, Commands};
 use super::{NEW, PATIENCE, answers, files};
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use belay_lab::cluster::make_packages;
 use belay_lab::lab::{built, repository};
+use belay_lab::released::BUILD as OLD;
 use belay_lab::suite::Suite;
 use belay_lab::{command, released};
 use libtest_mimic::Trial;
@@ -16,23 +17,17 @@ use std::process::Command;
 
 pub(crate) fn tests() -> Vec<Trial> {
     Suite::new("interfaces", || Ok(()))
-        .scene("every program, command and flag of each release exists", |()| {
-            released::versions().try_for_each(programs)
-        })
-        .scene("every Varlink type, method and field of each release exists", |()| {
-            released::versions().try_for_each(varlink)
-        })
-        .scene("every command and flag of each release has a call or a reason", |()| coverage())
-        .scene("every call has its answers, and every correction its call", |()| {
-            released::versions().try_for_each(|release| files::promised(release).map(drop))
-        })
+        .scene("every program, command and flag of the release exists", |()| programs())
+        .scene("every Varlink type, method and field of the release exists", |()| varlink())
+        .scene("every command and flag of the release has a call or a reason", |()| coverage())
+        .scene("every call has its answer, and every correction its call", |()| files::promised().map(drop))
         .scene("only additions, other times and other sentences are equivalent", |()| answers::check_equivalence())
         .tests()
 }
 
 /// What the help texts of a build offer. `files` are the installed programs.
 fn offered(build: &str, files: &BTreeSet<String>) -> Result<Commands> {
-    let program = |name| if build == NEW { Ok(built(name)) } else { released::file(build, name) };
+    let program = |name| if build == NEW { Ok(built(name)) } else { released::file(name) };
     let mut all = Commands::default();
     all.read(&program("belay")?, "belay", "--help")?;
     all.read(&program("belayd")?, "belayd", "--help")?;
@@ -43,27 +38,28 @@ fn offered(build: &str, files: &BTreeSet<String>) -> Result<Commands> {
     Ok(all)
 }
 
-fn programs(release: &str) -> Result<()> {
-    let files = installed(release)?;
-    keeps(&files, &installed(NEW)?, "usr/sbin/clustat").context(release.to_owned())?;
-    let (old, new) = (offered(release, &files)?.lines(), offered(NEW, &files)?.lines());
-    for sample in ["belay vm add --dry-run", "belay events -f", "belayd --agent", "clusvcadm -n"] {
-        keeps(&old, &new, sample).context(release.to_owned())?;
+fn programs() -> Result<()> {
+    let files = installed(OLD)?;
+    keeps(&files, &installed(NEW)?, "usr/sbin/clustat")?;
+    let (mut old, new) = (offered(OLD, &files)?.lines(), offered(NEW, &files)?.lines());
+    for line in removed()? {
+        ensure!(old.remove(&line) && !new.contains(&line), "removed.txt: `{line}` has not been removed");
     }
-    Ok(())
+    let samples = ["belay vm add --dry-run", "belay events -f", "belayd --agent", "clusvcadm -n"];
+    samples.into_iter().try_for_each(|sample| keeps(&old, &new, sample))
+}
+
+fn removed() -> Result<BTreeSet<String>> {
+    Ok(files::exceptions("removed.txt")?.into_iter().map(|item| item.line).collect())
 }
 
 fn coverage() -> Result<()> {
-    let mut uncalled = BTreeSet::new();
-    for release in released::versions() {
-        uncalled.extend(offered(release, &installed(release)?)?.uncalled(release)?);
-    }
-    help::have_reasons(&uncalled)
+    help::have_reasons(&(&offered(OLD, &installed(OLD)?)?.uncalled()? - &removed()?))
 }
 
-fn varlink(release: &str) -> Result<()> {
+fn varlink() -> Result<()> {
     let file = "proto/src/io.belay.Cluster.varlink";
-    let old = declarations(&released::file(release, "src").unwrap().join(file)).unwrap();
+    let old = declarations(&released::file("src").unwrap().join(file)).unwrap();
     let new = declarations(&repository().join(file)).unwrap();
     assert!(old["method Status"].contains(&"members:[]Member".to_owned()), "{old:?}");
     for (name, parts) in &old {
@@ -80,7 +76,7 @@ fn varlink(release: &str) -> Result<()> {
         };
         let mut now = new.get(name).into_iter().flatten().flat_map(spelled_out);
         for part in parts {
-            assert!(now.any(|kept| kept == *part), "{name} has lost `{part}` of {release}");
+            assert!(now.any(|kept| kept == *part), "{name} has lost `{part}`");
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! This checkout and the releases, which `tests/release/build` makes: a cluster is upgraded, and programs that were
-//! written for a release keep working.
+//! This checkout and the last release, which `tests/release/build` makes: a cluster is upgraded, and programs that were
+//! written for the release keep working.
 
 mod answers;
 mod calls;

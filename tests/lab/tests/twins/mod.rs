@@ -4,8 +4,8 @@
 //! Each case does the same to a protected VM and to an unprotected twin. Then libvirt restarts the twin, Belay restarts
 //! the other on another host, and the two are compared.
 //!
-//! `BELAY_TWINS=TEXT` plays only the cases whose description has this text, and `BELAY_TWINS_BUILD=0.4.0` plays them on a
-//! release.
+//! `BELAY_TWINS=TEXT` plays only the cases whose description has this text, and `BELAY_TWINS_BUILD=released` plays them
+//! on the last release.
 
 mod backup;
 mod pair;
@@ -139,7 +139,7 @@ fn sequence(seed: u64) -> Vec<Case> {
 
 /// The release on which the cases are played instead of this build.
 fn release() -> Option<&'static str> {
-    std::env::var("BELAY_TWINS_BUILD").ok().and_then(|build| released::version(&build))
+    std::env::var("BELAY_TWINS_BUILD").is_ok_and(|build| build == released::BUILD).then_some(released::BUILD)
 }
 
 fn boot() -> Result<Cluster> {

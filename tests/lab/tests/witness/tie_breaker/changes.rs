@@ -134,9 +134,7 @@ pub(super) fn upgrade(cluster: &Cluster) -> Result<()> {
 
     first.must(&install)?;
     cluster.settled(&[first, second], PATIENCE)?;
-    refuses(first, &give_vote(SHARED), "first upgrade h2")?;
     ensure!(cluster.processes()? == before, "a guest was touched");
-    first.must(&format!("test ! -e {SHARED}/.belay-witness"))?;
     split(cluster)?;
 
     // The new protocol comes into force as soon as the second daemon has restarted.

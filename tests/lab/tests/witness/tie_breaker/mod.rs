@@ -46,8 +46,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         })
         .scene("each split leaves exactly two hosts, with their guests untouched", failures::splits)
         .scene("two hosts are rebuilt after the others and the tie-breaker are lost", rebuild::without_tie_breaker);
-    // This is the last release that has no witness.
-    let upgraded = suite("upgrade_of_pair", || boot_hosts("0.3.0", 2))
+    let upgraded = suite("upgrade_of_pair", || boot_hosts(released::BUILD, 2))
         .scene("two hosts are split during their upgrade, and get a tie-breaker only on request", changes::upgrade);
     let upgraded_with_vote = suite("upgrade_of_tie_breaker", || boot_hosts(released::BUILD, 2))
         .scene("an upgraded host and one with the last release share a tie-breaker", changes::upgrade_with_vote);
