@@ -65,7 +65,7 @@ struct HostLoad {
 pub(super) fn run(socket: &Path, options: &Balance, console: &mut Console) -> Result<u8, Failure> {
     let (_, status) = connect_and_warn(socket, console)?;
     if !status.quorate {
-        return Err(Failure::new(Code::Quorum.exit_status(), "belay: no VM moves without quorum; see: belay status"));
+        return Err(Failure::with_status(Code::Quorum.exit_status(), "no VM moves without quorum; see: belay status"));
     }
     let before = simulation::copy(socket)?;
     before.keeps_from_balance().map_or(Ok(()), |why| Err(not_now(&why)))?;
@@ -87,8 +87,8 @@ pub(super) fn run(socket: &Path, options: &Balance, console: &mut Console) -> Re
         approved.remove(at);
         match migrate(socket, &next, console) {
             Ok(()) => moves.push(next),
-            Err(Failure::Message { text, .. }) => {
-                console.print_error(&text);
+            Err(failure @ Failure::Message { .. }) => {
+                console.print_error(&failure.to_string());
                 exit_status = Code::Warning.exit_status();
             }
             Err(other) => return Err(other),
@@ -99,7 +99,7 @@ pub(super) fn run(socket: &Path, options: &Balance, console: &mut Console) -> Re
 }
 
 fn not_now(why: &str) -> Failure {
-    Failure::new(Code::Again.exit_status(), format!("belay: cannot balance the load now: {why}; try again later"))
+    Failure::with_status(Code::Again.exit_status(), format!("cannot balance the load now: {why}; try again later"))
 }
 
 /// Waits until no other activity blocks balancing, and returns the state. Fails if a host has joined or left, because

@@ -81,8 +81,8 @@ fn check_protection(socket: &Path, console: &mut Console) -> Result<u8, Failure>
     let (_, status) = connect(socket)?;
     let hosts: Vec<&MemberStatus> = status.members.iter().filter(|member| member.configured).collect();
     if hosts.is_empty() {
-        let text = "belay: no host can be checked, because no configuration is active yet; see: belay status";
-        return Err(Failure::new(UNPROTECTED_STATUS, text));
+        let text = "no host can be checked, because no configuration is active yet; see: belay status";
+        return Err(Failure::with_status(UNPROTECTED_STATUS, text));
     }
     let doubted = hosts.iter().filter_map(|host| {
         let reason = host.unprotected.as_deref().or_else(|| why_not_assessed(host, hosts.len(), status.quorate))?;

@@ -55,7 +55,7 @@ impl ArmCommand {
 pub(super) fn run(socket: &Path, command: &ArmCommand, console: &mut Console) -> Result<u8, Failure> {
     let (what, done) = match command {
         ArmCommand::Disarm { reason, .. } if reason.trim().is_empty() => {
-            return Err(Failure::new(2, "belay: give a reason: all commands show it while the cluster is disarmed"));
+            return Err(Failure::with_status(2, "give a reason: all commands show it while the cluster is disarmed"));
         }
         ArmCommand::Disarm { span, .. } => {
             let effect = "the cluster fences no hosts and recovers no VMs from them";

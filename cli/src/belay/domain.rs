@@ -141,7 +141,7 @@ fn order(cluster: &Cluster, domain: &str, nodes: Vec<String>) -> Vec<Edit> {
 fn add_domain_node(domain: &str, text: &str) -> Result<Edit, Failure> {
     let (node, priority) = match text.split_once(':') {
         Some((node, priority)) => {
-            let wrong = |_| Failure::new(2, format!("belay: '{priority}' is not a priority from 1 to 100"));
+            let wrong = |_| Failure::with_status(2, format!("'{priority}' is not a priority from 1 to 100"));
             (node, Some(priority.parse().map_err(wrong)?))
         }
         None => (text, None),

@@ -218,12 +218,11 @@ fn test_one(
         is_off = true;
         wait_until_back(socket, member, began, wait, Awaits::Fencing, console)
     });
-    if is_off && let Err(problem @ Failure::Message { status: TIMEOUT_STATUS, .. }) = &fenced {
+    if is_off && let Err(Failure::Message { status: TIMEOUT_STATUS, text }) = &fenced {
         let name = &member.name;
-        let text = format!(
-            "{problem}\n{name} stays in maintenance. When it has rejoined, run: belay maintenance {name} --off"
-        );
-        return Err(Failure::new(TIMEOUT_STATUS, text));
+        let text =
+            format!("{text}\n{name} stays in maintenance. When it has rejoined, run: belay maintenance {name} --off");
+        return Err(Failure::with_status(TIMEOUT_STATUS, text));
     }
     mode::set(socket, NodeMode::Maintenance, &member.name, None, wait, console)?;
     fenced?;

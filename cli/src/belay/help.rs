@@ -56,7 +56,7 @@ pub(super) fn run(belay: &Command, topic: &str, console: &mut Console) -> Result
                 Some(near) => format!("did you mean {near}?"),
                 None => "list them with: belay help, belay help alarms".to_owned(),
             };
-            return Err(Failure::new(2, format!("belay: there is no command or alarm {}; {advice}", visible(topic))));
+            return Err(Failure::with_status(2, format!("there is no command or alarm {}; {advice}", visible(topic))));
         }
     };
     console.print(&text)?;

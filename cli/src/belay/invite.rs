@@ -90,7 +90,7 @@ impl Default for Invite {
 
 pub(super) fn run(socket: &Path, options: &Invite, console: &mut Console) -> Result<u8, Failure> {
     if options.span < Span::seconds(1) {
-        return Err(Failure::new(2, "belay: the code would expire at once: give a longer time, such as --for 10m"));
+        return Err(Failure::with_status(2, "the code would expire at once: give a longer time, such as --for 10m"));
     }
     let (_, status) = connect(socket)?;
     if !corosync::is_ours(&present()) {
@@ -218,9 +218,7 @@ impl Invitation<'_> {
         console: &mut Console,
     ) -> Result<(), Failure> {
         let name = &request.host.name;
-        let reply = self
-            .welcome(request, console)
-            .unwrap_or_else(|failure| Reply::Refused(failure.to_string().trim_start_matches("belay: ").to_owned()));
+        let reply = self.welcome(request, console).unwrap_or_else(|failure| Reply::Refused(failure.cause()));
         match (channel.send(&reply), reply) {
             (_, Reply::Refused(reason)) => console.print_error(&format!("{from} was refused: {reason}")),
             (Err(error), _) => {

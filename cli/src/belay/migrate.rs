@@ -65,7 +65,7 @@ impl Migrate {
 
     /// The request that this command would send, for `belay simulate`.
     pub(super) fn request(&self, status: &Status, state: &State) -> Result<Request, Failure> {
-        let one = |_| Failure::new(2, "belay: write one --request for each VM");
+        let one = |_| Failure::with_status(2, "write one --request for each VM");
         let [service] = <[ServiceName; 1]>::try_from(self.vms(status)?).map_err(one)?;
         let target = match self.target(status)? {
             _ if self.cancel => return Ok(ClusterRequest::CancelMigration { vm: service }.into()),
@@ -88,18 +88,17 @@ pub(super) fn run(socket: &Path, options: &Migrate, console: &mut Console) -> Re
             migrate(socket, vm, (source, target), timeouts, console)
         };
         match result {
-            Err(Failure::Message { text, status }) => {
-                console.print_error(&text);
-                exit_status = status;
+            Err(failure @ (Failure::Message { .. } | Failure::Verbatim { .. })) => {
+                exit_status = console.finish(Err(failure))
             }
             other => drop(other?),
         }
         console.out.flush()?;
         let left: Vec<String> = vms.iter().skip(done + 1).map(ToString::to_string).collect();
         if exit_status == TIMEOUT_STATUS && !options.cancel && !left.is_empty() {
-            return Err(Failure::new(
+            return Err(Failure::with_status(
                 TIMEOUT_STATUS,
-                format!("belay: these migrations were not started: {}", several(&left)),
+                format!("these migrations were not started: {}", several(&left)),
             ));
         }
     }
@@ -155,7 +154,7 @@ fn cancel(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let (what, limit) = (format!("cancel the migration of {vm}"), timeouts.wait.unwrap_or(CANCELLED_WITHIN));
-    let late = Some((limit, "belay: the cluster does not answer; see: belay status"));
+    let late = Some((limit, "the cluster does not answer; see: belay status"));
     let mut verdict = submit_expecting_success(
         socket,
         ClusterRequest::CancelMigration { vm: vm.clone() }.into(),

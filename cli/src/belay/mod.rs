@@ -296,19 +296,19 @@ fn carry_out(options: Options, matches: &ArgMatches, old: RunOld, console: &mut 
         Command::Clustat { arguments } | Command::Clusvcadm { arguments } => {
             let name = matches.subcommand_name().unwrap_or_default();
             old(name, &arguments, &socket, console)
-                .unwrap_or_else(|| Err(Failure::new(2, format!("belay: there is no {name}"))))
+                .unwrap_or_else(|| Err(Failure::with_status(2, format!("there is no {name}"))))
         }
     }
 }
 
 /// Parses a request that is written as a `belay` command, for `belay simulate`.
 fn parse_request(words: &str, status: &Status, state: &State) -> Result<Request, Failure> {
-    let quoted = || Failure::new(2, format!("belay: --request '{words}': a quote is not closed"));
+    let quoted = || Failure::with_status(2, format!("--request '{words}': a quote is not closed"));
     let line = std::iter::once("belay".to_owned()).chain(shlex::split(words).ok_or_else(quoted)?);
     let options = Options::try_parse_from(line).map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
-        Failure::new(2, format!("belay: --request '{words}': {first}"))
+        Failure::with_status(2, format!("--request '{words}': {first}"))
     })?;
     match options.command {
         Command::Request(command) => command.request(status),
@@ -319,7 +319,7 @@ fn parse_request(words: &str, status: &Status, state: &State) -> Result<Request,
         Command::AckFence(options) => options.request(status),
         _ => {
             let example = "write it as a command, such as: --request 'relocate vm:web1 --to node2'";
-            Err(Failure::new(2, format!("belay: '{words}' is not a request; {example}")))
+            Err(Failure::with_status(2, format!("'{words}' is not a request; {example}")))
         }
     }
 }

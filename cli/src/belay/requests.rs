@@ -113,7 +113,7 @@ impl RequestCommand {
 
     /// The request that this command would send, for `belay simulate`.
     pub(super) fn request(&self, status: &Status) -> Result<Request, Failure> {
-        let one = |_| Failure::new(2, "belay: write one --request for each VM or service");
+        let one = |_| Failure::with_status(2, "write one --request for each VM or service");
         let [service] = <[ServiceName; 1]>::try_from(self.services(status)?).map_err(one)?;
         self.request_for(service, status)
     }

@@ -68,19 +68,18 @@ pub(super) fn run(socket: &Path, options: &Shutdown, console: &mut Console) -> R
     };
     let submitted = submit_and_watch(client, socket, request, Timeouts::from_environment(), &mut watcher, console);
     let Submitted::Verdict(verdict) = submitted.map_err(refused)? else {
-        let text =
-            format!("belay: the cluster is stalled or has no quorum, and may still shut down\n{SHUTDOWN_ADVICE}");
-        return Err(Failure::new(TIMEOUT_STATUS, text));
+        let text = format!("the cluster is stalled or has no quorum, and may still shut down\n{SHUTDOWN_ADVICE}");
+        return Err(Failure::with_status(TIMEOUT_STATUS, text));
     };
     let reason = &verdict.reason;
     let text = match verdict.code {
         Code::Success => return console.print_result(&verdict, |_, _| format!("{reason}\n")).map(|()| 0),
-        Code::Warning => format!("belay: {reason}"),
-        Code::Aborted => format!("belay: the cluster is not shutting down: {reason}"),
-        _ => format!("belay: the cluster cannot shut down as a whole: {reason}\n{SHUTDOWN_ADVICE}"),
+        Code::Warning => reason.to_string(),
+        Code::Aborted => format!("the cluster is not shutting down: {reason}"),
+        _ => format!("the cluster cannot shut down as a whole: {reason}\n{SHUTDOWN_ADVICE}"),
     };
     console.print_result(&verdict, |_, _| String::new())?;
-    Err(Failure::new(verdict.code.exit_status(), text))
+    Err(Failure::with_status(verdict.code.exit_status(), text))
 }
 
 /// Asks for the cluster's name, because the administrator may be logged in to the wrong cluster.

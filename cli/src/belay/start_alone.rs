@@ -174,8 +174,8 @@ fn wait_for_proof(socket: &Path, other: &Node, wait: Span, console: &mut Console
                      'belay fence {name}', or make sure that it is off and run: belay ack-fence {name}"
                 )
             });
-            let text = format!("belay: this host has quorum, but starts no VM yet: {why}");
-            return Err(Failure::new(Code::Fencing.exit_status(), text));
+            let text = format!("this host has quorum, but starts no VM yet: {why}");
+            return Err(Failure::with_status(Code::Fencing.exit_status(), text));
         }
     };
     console.print(&format!("{name} {fate}, so the VMs may start. To wait for them, run: belay wait\n"))?;

@@ -95,10 +95,9 @@ fn edits(token: &str, socket: &Path) -> Result<Vec<Edit>, Failure> {
             .ok_or_else(|| Failure::of("not all hosts have reported their delays yet: see belay timing"))?,
         // A bare number is in milliseconds here, as in corosync's `token`. For other durations it means seconds.
         _ => token.parse().ok().or_else(|| token.parse::<Span>().ok()?.0.try_into().ok()).ok_or_else(|| {
-            let text = format!(
-                "belay: '{token}' is not a valid timeout: use fast, normal, patient, recommended, or milliseconds"
-            );
-            Failure::new(2, text)
+            let text =
+                format!("'{token}' is not a valid timeout: use fast, normal, patient, recommended, or milliseconds");
+            Failure::with_status(2, text)
         })?,
     };
     Ok(vec![set("profile", None), set("token", Some(millis.to_string()))])

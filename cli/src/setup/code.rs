@@ -49,8 +49,8 @@ impl FromStr for Code {
         if letters.len() == LENGTH && letters.chars().all(valid) {
             return Ok(Self(letters));
         }
-        let text = format!("belay: '{text}' is not a code: it has {LENGTH} letters and digits, like K7QM-3XRP-9VDT");
-        Err(Failure::new(2, text))
+        let text = format!("'{text}' is not a code: it has {LENGTH} letters and digits, like K7QM-3XRP-9VDT");
+        Err(Failure::with_status(2, text))
     }
 }
 

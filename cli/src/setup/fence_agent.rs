@@ -41,7 +41,7 @@ pub(super) fn device_name(host: &str) -> String {
 
 /// Completes the settings from prompts and files, and tests the device if its agent can tell the power state.
 pub(super) fn ask(host: &str, agent: &str, options: &HostArgs, console: &mut Console) -> Result<OwnDevice, Failure> {
-    let usage = |text: String| Failure::new(2, format!("belay: {text}"));
+    let usage = |text: String| Failure::with_status(2, text);
     if !agent.starts_with("fence_") || agent.contains('/') {
         return Err(usage("--fence-agent takes the name of a fence agent, such as fence_apc".to_owned()));
     }
@@ -89,5 +89,5 @@ fn setting(text: &str, silent: bool, console: &mut Console) -> Result<(String, S
         None if silent => format!("with --yes, --fence-setting {text} needs a value. A secret: {text}_from_file=FILE"),
         None => return Ok((text.to_owned(), console.ask_for(&format!("{text}: "), is_secret(text))?)),
     };
-    Err(Failure::new(2, format!("belay: {refusal}")))
+    Err(Failure::with_status(2, refusal))
 }

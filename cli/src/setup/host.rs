@@ -92,7 +92,7 @@ pub(crate) fn name() -> Result<String, Failure> {
 fn ask_address(name: &str, towards: &str, silent: bool, console: &mut Console) -> Result<String, Failure> {
     let found = own_address(towards).map(|address| address.to_string());
     if silent && found.is_none() {
-        return Err(Failure::new(2, "belay: no address of this host was found; give one with --address"));
+        return Err(Failure::with_status(2, "no address of this host was found; give one with --address"));
     }
     loop {
         let address = ask(&format!("The address of {name} for the other hosts"), found.clone(), silent, console)?;
@@ -108,9 +108,9 @@ fn ask_address(name: &str, towards: &str, silent: bool, console: &mut Console) -
 fn second_address(first: &str, arguments: &HostArgs, console: &mut Console) -> Result<Option<String>, Failure> {
     let checked = |address: String| {
         if address == first {
-            return Err(Failure::new(
+            return Err(Failure::with_status(
                 2,
-                "belay: the second link needs a different address from the first; see: ip address",
+                "the second link needs a different address from the first; see: ip address",
             ));
         }
         ensure_own_address(&address).map(|()| address)
@@ -157,13 +157,12 @@ fn is_temporary(address: Ipv6Addr, if_inet6: &str) -> bool {
 
 fn ensure_own_address(address: &str) -> Result<(), Failure> {
     let parsed = belay_proto::value::ip(address).map_err(|cause| {
-        let text =
-            format!("belay: '{address}' is not an IP address: {cause}; list those of this host with: ip address");
-        Failure::new(2, text)
+        let text = format!("'{address}' is not an IP address: {cause}; list those of this host with: ip address");
+        Failure::with_status(2, text)
     })?;
     if UdpSocket::bind((parsed, 0)).is_err() || parsed.is_loopback() {
-        let text = format!("belay: {address} is not an address of this host that others can reach; see: ip address");
-        return Err(Failure::new(2, text));
+        let text = format!("{address} is not an address of this host that others can reach; see: ip address");
+        return Err(Failure::with_status(2, text));
     }
     Ok(())
 }

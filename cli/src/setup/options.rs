@@ -94,7 +94,7 @@ pub(crate) fn ask(
             return Ok(default.clone());
         }
         if silent {
-            return Err(Failure::new(2, format!("belay: there is no default here; give an option for: {question}")));
+            return Err(Failure::with_status(2, format!("there is no default here; give an option for: {question}")));
         }
         let shown = default.as_ref().map(|default| format!(" [{default}]")).unwrap_or_default();
         let answer = console.ask_for(&format!("{question}{shown}: "), false)?.trim().to_owned();

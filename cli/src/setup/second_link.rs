@@ -26,7 +26,7 @@ pub(super) fn propose(socket: &Path, options: &HostArgs, console: &mut Console) 
         Ok(()) => console.print("corosync has a second link. To check it: corosync-cfgtool -s\n\n"),
         // This host is a member all the same, and the question about the watchdog must still be asked.
         Err(failure) => {
-            console.print_error(&format!("warning: the second link was not added: {failure}"));
+            console.print_error(&format!("warning: the second link was not added: {}", failure.cause()));
             Ok(())
         }
     }

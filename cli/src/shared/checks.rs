@@ -45,7 +45,7 @@ pub(crate) fn round(
             report(request.verb(), &verdict, None, status, console)?;
         }
         Submitted::TimedOut(_) => {
-            return Err(Failure::new(TIMEOUT_STATUS, format!("belay: the cluster did not answer within {wait}")));
+            return Err(Failure::with_status(TIMEOUT_STATUS, format!("the cluster did not answer within {wait}")));
         }
     }
     results_until(began + Duration::from_millis(wait.0), socket, status, console)

@@ -55,10 +55,18 @@ pub struct Json {
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// A message and an exit status.
-    #[error("{text}")]
+    /// A message of `belay`, which is printed after the program's name.
+    #[error("belay: {text}")]
     Message {
         /// The message, in one or more lines.
+        text: String,
+        /// The exit status.
+        status: u8,
+    },
+    /// A text that is printed as it is, such as a message of the Cluster Suite's commands. It may be empty.
+    #[error("{text}")]
+    Verbatim {
+        /// The text.
         text: String,
         /// The exit status.
         status: u8,
@@ -72,14 +80,27 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Creates a failure with an exit status and a message.
+    /// A failure whose text is printed as it is.
     pub fn new(status: u8, text: impl Into<String>) -> Self {
-        Self::Message { text: text.into(), status }
+        Self::Verbatim { text: text.into(), status }
+    }
+
+    /// A failure of `belay`.
+    pub(crate) fn with_status(status: u8, text: impl Display) -> Self {
+        Self::Message { text: text.to_string(), status }
     }
 
     /// A failure of `belay` with the exit status 1.
     pub(crate) fn of(text: impl Display) -> Self {
-        Self::new(1, format!("belay: {text}"))
+        Self::with_status(1, text)
+    }
+
+    /// The message without the program's name, for use in another message.
+    pub(crate) fn cause(&self) -> String {
+        match self {
+            Self::Message { text, .. } => text.clone(),
+            other => other.to_string(),
+        }
     }
 
     /// A failure with the message `cannot STEP: ERROR`. `step` is a phrase such as "make a key".
@@ -248,7 +269,7 @@ impl Console {
             self.print("\n")?;
         }
         if read? == 0 {
-            return Err(Failure::new(2, "belay: the input ended before the answer"));
+            return Err(Failure::with_status(2, "the input ended before the answer"));
         }
         Ok(answer.trim_end_matches(['\r', '\n']).to_owned())
     }
@@ -268,9 +289,9 @@ impl Console {
             Ok(status) => status,
             // The reader closed the pipe, as in `belay events | head`.
             Err(Failure::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => 0,
-            Err(Failure::Message { text, status }) => {
+            Err(ref failure @ (Failure::Message { status, ref text } | Failure::Verbatim { status, ref text })) => {
                 if !text.is_empty() {
-                    self.print_error(&text);
+                    self.print_error(&failure.to_string());
                 }
                 status
             }

@@ -29,7 +29,7 @@ pub(crate) fn connect(socket: &Path) -> Result<(Client, Status), Failure> {
 pub(crate) fn refused(error: ClientError) -> Failure {
     match error {
         ClientError::Refused(refusal @ ControlError::PermissionDenied {}) => {
-            Failure::new(Code::Permission.exit_status(), format!("belay: {refusal}"))
+            Failure::with_status(Code::Permission.exit_status(), format!("{refusal}"))
         }
         ClientError::Refused(ControlError::NoSuchService { name }) => {
             no_service(&format!("service {name} does not exist; list the services with: belay status"))
@@ -39,7 +39,7 @@ pub(crate) fn refused(error: ClientError) -> Failure {
 }
 
 pub(crate) fn no_service(text: &str) -> Failure {
-    Failure::new(Code::NoService.exit_status(), format!("belay: {text}"))
+    Failure::with_status(Code::NoService.exit_status(), text)
 }
 
 /// Opens a new connection, and calls a method that has a single reply.
@@ -49,7 +49,7 @@ pub(crate) fn call<M: Method>(socket: &Path, parameters: &M) -> Result<M::Reply,
 
 /// The member that the user has named.
 pub(crate) fn named_member<'a>(status: &'a Status, name: &str) -> Result<&'a MemberStatus, Failure> {
-    find_member(status, name).map_err(|text| Failure::new(Code::NoNode.exit_status(), format!("belay: {text}")))
+    find_member(status, name).map_err(|text| Failure::with_status(Code::NoNode.exit_status(), text))
 }
 
 /// The service that the user has named.

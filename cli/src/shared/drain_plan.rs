@@ -69,9 +69,8 @@ pub(super) fn print(
     if plan.blockers.is_empty() {
         return Ok(0);
     }
-    let text =
-        format!("belay: {} would not be safe to power off: {}", plan.host, belay_proto::text::several(&plan.blockers));
-    Err(Failure::new(Code::Warning.exit_status(), text))
+    let text = format!("{} would not be safe to power off: {}", plan.host, belay_proto::text::several(&plan.blockers));
+    Err(Failure::with_status(Code::Warning.exit_status(), text))
 }
 
 impl Step {

@@ -120,12 +120,12 @@ pub(crate) fn fence_now(
             } else {
                 "see why with: belay why"
             };
-            let text = format!("belay: fence {name}: Failure ({reason}); {advice} {name}");
-            Err(Failure::new(verdict.code.exit_status(), text))
+            let text = format!("fence {name}: Failure ({reason}); {advice} {name}");
+            Err(Failure::with_status(verdict.code.exit_status(), text))
         }
         Submitted::Verdict(verdict) => report(&format!("fence {}", member.name), &verdict, None, status, console),
         Submitted::TimedOut(_) => {
-            Err(Failure::new(TIMEOUT_STATUS, "belay: the cluster did not answer; see: belay status"))
+            Err(Failure::with_status(TIMEOUT_STATUS, "the cluster did not answer; see: belay status"))
         }
     }
 }
@@ -166,8 +166,8 @@ pub(crate) fn wait_until_back(
             let is_wrong = |alarm: &&Alarm| alarm.is(AlarmKind::FenceMethodWrong) && alarm.hosts.contains(name);
             let wrong = Vec::from_iter(status.alarm_details.iter().filter(is_wrong).map(|alarm| alarm.text.as_str()));
             if after == Awaits::Fencing && member.fenced.is_none() && !wrong.is_empty() {
-                let text = format!("belay: the fencing of {name} has failed. {}", wrong.join("\n"));
-                return Err(Failure::new(Code::Failure.exit_status(), text));
+                let text = format!("the fencing of {name} has failed. {}", wrong.join("\n"));
+                return Err(Failure::with_status(Code::Failure.exit_status(), text));
             }
             console.print(&format!("{name} is back after {}\n", rounded(began)))?;
             return Ok(0);
@@ -175,8 +175,8 @@ pub(crate) fn wait_until_back(
         let stays_off = |alarm: &&Alarm| alarm.is(AlarmKind::HostStaysOff) && alarm.hosts.contains(name);
         let news = match status.alarm_details.iter().find(stays_off) {
             Some(alarm) if after == Awaits::SwitchOn => {
-                let text = format!("belay: {}\nThe output of the fence agent: belay why {name}", alarm.text);
-                return Err(Failure::new(TIMEOUT_STATUS, text));
+                let text = format!("{}\nThe output of the fence agent: belay why {name}", alarm.text);
+                return Err(Failure::with_status(TIMEOUT_STATUS, text));
             }
             Some(alarm) => alarm.text.clone(),
             None => format!("{name}: {}", member.detail),
@@ -187,7 +187,6 @@ pub(crate) fn wait_until_back(
         }
     }
     let fenced = if after == Awaits::Fencing { "was fenced, but " } else { "" };
-    let text =
-        format!("belay: {name} {fenced}is not back after {wait}: look at its console, and switch it on if it is off");
-    Err(Failure::new(TIMEOUT_STATUS, text))
+    let text = format!("{name} {fenced}is not back after {wait}: look at its console, and switch it on if it is off");
+    Err(Failure::with_status(TIMEOUT_STATUS, text))
 }

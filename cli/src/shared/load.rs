@@ -138,7 +138,7 @@ impl Gauge {
         let began = Instant::now();
         let text = virsh_within(ANSWERS_WITHIN, host, uri, &["--readonly", COMMANDS], identity);
         self.backoff = if began.elapsed() < ANSWERS_WITHIN { Duration::ZERO } else { BACKOFF.max(self.backoff * 2) };
-        let text = text.map_err(|failure| failure.to_string().trim_start_matches("belay: ").to_owned())?;
+        let text = text.map_err(|failure| failure.cause())?;
         Ok((Instant::now(), Reading::parse(&text)))
     }
 }

@@ -106,10 +106,10 @@ pub(crate) fn run(socket: &Path, command_mode: NodeMode, host: &Host, console: &
         Submitted::TimedOut(_) => {
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
             let text = format!(
-                "belay: {name} is in {word}, but is not drained after {waited}; Belay continues to move its VMs, see: \
+                "{name} is in {word}, but is not drained after {waited}; Belay continues to move its VMs, see: \
                  belay status"
             );
-            Err(Failure::new(TIMEOUT_STATUS, text))
+            Err(Failure::with_status(TIMEOUT_STATUS, text))
         }
     }
 }
@@ -155,7 +155,7 @@ fn report_drain(
         return console.print_result(&verdict, |_, _| text).map(|()| 0);
     }
     console.print_result(&verdict, |_, _| String::new())?;
-    Err(Failure::new(Code::Warning.exit_status(), format!("belay: {text}{}", advice.join("\n"))))
+    Err(Failure::with_status(Code::Warning.exit_status(), format!("{text}{}", advice.join("\n"))))
 }
 
 /// Whether to keep waiting for VMs to migrate back to this host.
@@ -198,8 +198,8 @@ pub(crate) fn request(command_mode: NodeMode, host: &Host, member: &MemberStatus
     let mode = if host.off { NodeMode::Active } else { command_mode };
     if host.off && member.mode != command_mode && member.mode != NodeMode::Active {
         let is = member.mode.word();
-        let text = format!("belay: {0} is in {is}; to take it out, run: belay {is} {0} --off", member.name);
-        return Err(Failure::new(2, text));
+        let text = format!("{0} is in {is}; to take it out, run: belay {is} {0} --off", member.name);
+        return Err(Failure::with_status(2, text));
     }
     let reason = host.reason.clone().unwrap_or_default();
     Ok(ClusterRequest::SetMode { node: member.id, mode, reason }.into())

@@ -78,11 +78,9 @@ pub(crate) fn submit_and_report(
         Submitted::TimedOut(id) => {
             let next = service.map_or_else(|| "events".to_owned(), |name| format!("why {}", word(name.as_str())));
             let waited = timeouts.wait.map(|wait| Span::from(wait).to_string()).unwrap_or_default();
-            Err(Failure::new(
+            Err(Failure::with_status(
                 TIMEOUT_STATUS,
-                format!(
-                    "belay: {what}: no outcome after {waited}; the request (id {id}) remains pending, see: belay {next}"
-                ),
+                format!("{what}: no outcome after {waited}; the request (id {id}) remains pending, see: belay {next}"),
             ))
         }
     }
@@ -101,16 +99,15 @@ pub(crate) fn one_at_a_time(
     let mut exit_status = 0;
     for (done, service) in services.iter().enumerate() {
         match step(service, console) {
-            Err(Failure::Message { text, status }) => {
-                console.print_error(&text);
-                exit_status = status;
+            Err(failure @ (Failure::Message { .. } | Failure::Verbatim { .. })) => {
+                exit_status = console.finish(Err(failure))
             }
             other => drop(other?),
         }
         console.out.flush()?;
         let left = Vec::from_iter(services.iter().skip(done + 1).map(ToString::to_string));
         if exit_status == TIMEOUT_STATUS && !left.is_empty() {
-            return Err(Failure::new(TIMEOUT_STATUS, format!("belay: nothing was done for: {}", several(&left))));
+            return Err(Failure::with_status(TIMEOUT_STATUS, format!("nothing was done for: {}", several(&left))));
         }
     }
     if exit_status == 0 { Ok(0) } else { Err(Failure::new(exit_status, "")) }
@@ -171,7 +168,7 @@ pub(crate) fn submit_expecting(
         }
         Submitted::Verdict(verdict) if handled.contains(&verdict.code) => Ok(verdict),
         Submitted::Verdict(verdict) => report(what, &verdict, None, &status, console).map(|_| verdict),
-        Submitted::TimedOut(_) => Err(Failure::new(TIMEOUT_STATUS, late.unwrap_or_default())),
+        Submitted::TimedOut(_) => Err(Failure::with_status(TIMEOUT_STATUS, late.unwrap_or_default())),
     }
 }
 
@@ -196,9 +193,9 @@ pub(crate) fn wait_until(
             Err(error) => error.to_string(),
         };
         if began.elapsed() >= limit {
-            return Err(Failure::new(
+            return Err(Failure::with_status(
                 TIMEOUT_STATUS,
-                format!("belay: after {}, {text}; see: belay status", Span::from(limit)),
+                format!("after {}, {text}; see: belay status", Span::from(limit)),
             ));
         } else if console.stderr_is_terminal && text != told {
             console.print_error(&text);
@@ -307,8 +304,8 @@ pub(crate) fn report(
             // The rgmanager-compatible text for this code blames a dependency, but Belay also uses the code for
             // placement rules and for a lack of memory.
             let result = if code == Code::Depend { "Not possible" } else { code.text() };
-            let text = format!("belay: {what}: {result}{because}{}{next}", if next.is_empty() { "" } else { "; " });
-            Err(Failure::new(code.exit_status(), text))
+            let text = format!("{what}: {result}{because}{}{next}", if next.is_empty() { "" } else { "; " });
+            Err(Failure::with_status(code.exit_status(), text))
         }
     }
 }

@@ -38,10 +38,10 @@ pub(crate) fn run(
     let conflicts = results.findings.iter().any(|report| report.finding.kind == FindingKind::Conflict);
     if !results.waiting_for.is_empty() {
         let text = format!(
-            "belay: {} did not finish within {wait}, so these are older results; see: belay status",
+            "{} did not finish within {wait}, so these are older results; see: belay status",
             names(&results.waiting_for, &status),
         );
-        return Err(Failure::new(TIMEOUT_STATUS, text));
+        return Err(Failure::with_status(TIMEOUT_STATUS, text));
     }
     Ok(if conflicts || !results.unprotected.is_empty() { PROBLEM_STATUS } else { 0 })
 }

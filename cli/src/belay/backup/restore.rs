@@ -29,8 +29,7 @@ use std::time::Duration;
 /// The size of one part of the upload. A part ends with the service that takes it beyond this size.
 const PART_BYTES: usize = 1024 * 1024;
 const ANSWER_WITHIN: Duration = Duration::from_secs(300);
-const NO_ANSWER: &str =
-    "belay: the cluster does not answer. If belay status shows no VMs later, run this command again";
+const NO_ANSWER: &str = "the cluster does not answer. If belay status shows no VMs later, run this command again";
 
 /// Restore a backup onto a new cluster (disaster recovery)
 #[derive(Debug, Args)]

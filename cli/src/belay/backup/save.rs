@@ -60,7 +60,7 @@ pub(in crate::belay) fn save(socket: &Path, options: &Backup, console: &mut Cons
     }
     let to_pipe = path == Path::new("-");
     if to_pipe && (console.terminal || console.json.is_some()) {
-        return Err(Failure::new(2, "belay: - needs a pipe, and cannot be used with --json. Name a file instead"));
+        return Err(Failure::with_status(2, "- needs a pipe, and cannot be used with --json. Name a file instead"));
     }
     let mut saved = collect(socket, console)?;
     if !to_pipe && let Some(note) = previous::protect(path, &mut saved)? {

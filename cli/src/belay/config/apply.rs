@@ -62,8 +62,8 @@ pub(super) fn run(socket: &Path, options: &Apply, console: &mut Console) -> Resu
     }
     if let Ok(own) = findings::cluster_of(&text) {
         if options.prune {
-            let text = format!("belay: {name} has a config_version, so it is not a template: add --ignore-version");
-            return Err(Failure::new(2, text));
+            let text = format!("{name} has a config_version, so it is not a template: add --ignore-version");
+            return Err(Failure::with_status(2, text));
         }
         let old = ActiveConfig::ask(socket)?;
         // Applying the same file twice changes nothing. But a higher version is a change even if nothing else differs,

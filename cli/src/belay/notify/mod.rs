@@ -63,7 +63,7 @@ pub(super) struct NotifyOptions {
 
 pub(super) fn run(socket: &Path, options: &NotifyOptions, console: &mut Console) -> Result<u8, Failure> {
     match (&options.command, options.test) {
-        (Some(_), true) => return Err(Failure::new(2, "belay: run belay notify --test as a command of its own")),
+        (Some(_), true) => return Err(Failure::with_status(2, "run belay notify --test as a command of its own")),
         (Some(command), false) => return settings::run(socket, command, console),
         (None, true) => return test(socket, console),
         (None, false) => {}
@@ -143,9 +143,9 @@ fn test(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     hooks().warnings().for_each(|text| console.print_error(&format!("Warning: {text}")));
     let channels = channels(&configured(socket, status.config_version)?);
     if channels.is_empty() {
-        let text = "belay: no notifications are configured: run belay notify set mail=admin@example.com, or put a \
+        let text = "no notifications are configured: run belay notify set mail=admin@example.com, or put a \
             program into /etc/belay/hooks.d";
-        return Err(Failure::new(1, text));
+        return Err(Failure::of(text));
     }
     let me = status.members.iter().find(|member| member.local).map_or("this host", |member| &member.name);
     let summary = format!("This is a test notification from {me}");

@@ -131,7 +131,7 @@ fn read_settings(words: &[String], console: &mut Console) -> Result<Attributes, 
     let mut given = Vec::new();
     for word in words {
         let (name, value) = word.split_once('=').map_or((word.as_str(), None), |(name, value)| (name, Some(value)));
-        let unknown = || Failure::new(2, format!("belay: a setting is unknown; there are: {}", NAMES.join(", ")));
+        let unknown = || Failure::with_status(2, format!("a setting is unknown; there are: {}", NAMES.join(", ")));
         let order = |name| NAMES.iter().position(|known| *known == name).ok_or_else(unknown);
         if let Some((secret, file)) = secret_from_file(name).zip(value) {
             given.push((order(secret)?, secret, Some(secret_files::of_setting(name, file)?)));
@@ -140,7 +140,7 @@ fn read_settings(words: &[String], console: &mut Console) -> Result<Attributes, 
         given.push((order(name)?, name, value.map(str::to_owned)));
         if matches!(name, "webhook" | "webhook_headers") && value.is_some_and(|value| !value.is_empty()) {
             let instead = format!("To be prompted for it instead, run: belay notify set {name}");
-            return Err(Failure::new(2, format!("belay: other users can read {name} on the command line. {instead}")));
+            return Err(Failure::with_status(2, format!("other users can read {name} on the command line. {instead}")));
         }
     }
     given.sort_by_key(|(order, ..)| *order);
@@ -175,7 +175,7 @@ fn ask(name: &str, console: &mut Console) -> Result<String, Failure> {
             let read = console.input.by_ref().take(limit).read_to_string(&mut text);
             read.map_err(|error| Failure::of(format!("cannot read the template: {error}")))?;
             if text.trim().is_empty() {
-                return Err(Failure::new(2, "belay: the input has no template; to remove it, write webhook_body="));
+                return Err(Failure::with_status(2, "the input has no template; to remove it, write webhook_body="));
             }
         }
         _ => text = console.ask_for(&question(name), name == "webhook")?,

@@ -118,10 +118,9 @@ pub(super) fn run(socket: &Path, options: &Patch, console: &mut Console) -> Resu
         request(socket, ClusterRequest::SteerPatch { choice, node }, console)?;
     } else if !options.follow {
         if let Some(step) = step {
-            let text = format!(
-                "belay: a rolling update is already in progress: {step}\nTo follow it, run: belay patch --follow"
-            );
-            return Err(Failure::new(Code::Invalid.exit_status(), text));
+            let text =
+                format!("a rolling update is already in progress: {step}\nTo follow it, run: belay patch --follow");
+            return Err(Failure::with_status(Code::Invalid.exit_status(), text));
         } else if let Some(exit_status) = begin(socket, options, &status, console)? {
             return Ok(exit_status);
         }
@@ -160,7 +159,7 @@ fn begin(socket: &Path, options: &Patch, status: &Status, console: &mut Console)
 }
 
 fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Result<(), Failure> {
-    let late = (Duration::from_secs(120), "belay: the cluster does not answer; see: belay status");
+    let late = (Duration::from_secs(120), "the cluster does not answer; see: belay status");
     submit_expecting_success(socket, request.into(), "patch", Some(late), console).map(drop)
 }
 
@@ -194,9 +193,9 @@ fn follow(socket: &Path, options: &Patch, mut skipped: Skipped, console: &mut Co
         }
         std::thread::sleep(ASK_EVERY);
     }
-    Err(Failure::new(
+    Err(Failure::with_status(
         TIMEOUT_STATUS,
-        "belay: this host has no daemon or no quorum; run on another host: belay patch --follow",
+        "this host has no daemon or no quorum; run on another host: belay patch --follow",
     ))
 }
 
@@ -212,13 +211,13 @@ fn result(run: &PatchStatus, status: &Status, aborts: bool, console: &mut Consol
     console.print_result(run, |_, _| lines.concat())?;
     if let Some(host) = run.host() {
         let text = format!(
-            "belay: the rolling update has paused at {} while {}: {}\n\
+            "the rolling update has paused at {} while {}: {}\n\
              Fix the cause, and then run: belay patch --resume. Or use --skip to skip this host, or --abort",
             member_name(status, host),
             run.step.describe(),
             run.detail
         );
-        return Err(Failure::new(Code::Warning.exit_status(), text));
+        return Err(Failure::with_status(Code::Warning.exit_status(), text));
     }
     Ok(if aborts || run.skipped.is_empty() && run.left.is_empty() { 0 } else { Code::Warning.exit_status() })
 }

@@ -124,11 +124,11 @@ impl Plan {
             return Ok(());
         }
         let text = format!(
-            "belay: cannot start the rolling update:\n  {}\n\
+            "cannot start the rolling update:\n  {}\n\
              With --restart-vms, Belay shuts down the VMs that cannot move. If a VM is unmanaged, protect it with \
              belay vm add, or shut it down. If it is frozen, unfreeze it.",
             self.blockers.join("\n  ")
         );
-        Err(Failure::new(Code::Depend.exit_status(), text))
+        Err(Failure::with_status(Code::Depend.exit_status(), text))
     }
 }

@@ -65,7 +65,7 @@ pub(super) fn run(socket: &Path, console: &mut Console) -> Result<u8, Failure> {
     if let Err(failure) = &result
         && last(socket).is_ok_and(|last| last.runs)
     {
-        part.give_up(failure.to_string().trim_start_matches("belay: "));
+        part.give_up(&failure.cause());
     }
     result.map(|()| 0)
 }

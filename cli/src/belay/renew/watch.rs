@@ -28,12 +28,13 @@ pub(super) fn watch(socket: &Path, cluster: &Cluster, console: &mut Console) -> 
             reply => reply?,
         };
         if let Some(trouble) = trouble {
-            return Err(Failure::new(1, unfinished_message(&trouble, &renewal)));
+            return Err(Failure::of(unfinished_message(&trouble, &renewal)));
         } else if !runs {
             return Ok(renewal.with_key);
         } else if began.elapsed() > WAIT {
-            let text = "belay: the renewal is not finished. See why with: belay status, and on each host: journalctl -u belay-renew";
-            return Err(Failure::new(TIMEOUT_STATUS, text));
+            let text =
+                "the renewal is not finished. See why with: belay status, and on each host: journalctl -u belay-renew";
+            return Err(Failure::with_status(TIMEOUT_STATUS, text));
         } else if console.stderr_is_terminal && told < Some(renewal.reached) {
             told = Some(renewal.reached);
             console.print_error(match renewal.reached {
@@ -59,7 +60,7 @@ pub(super) fn watch(socket: &Path, cluster: &Cluster, console: &mut Console) -> 
 
 fn unfinished_message(trouble: &str, renewal: &Renewal) -> String {
     let mut text = format!(
-        "belay: the renewal did not finish: {trouble}\n\
+        "the renewal did not finish: {trouble}\n\
          The old secrets may still be valid. Fix the cause, and run belay renew again before you restart a host."
     );
     if renewal.with_key && renewal.reached >= RenewalStep::Uses {
@@ -79,6 +80,6 @@ fn unfinished_message(trouble: &str, renewal: &Renewal) -> String {
 
 /// Sends a request, and prints nothing if it succeeds.
 pub(super) fn request(socket: &Path, request: ClusterRequest, console: &mut Console) -> Result<(), Failure> {
-    let (verb, late) = (request.verb(), "belay: the cluster does not answer; see: belay status");
+    let (verb, late) = (request.verb(), "the cluster does not answer; see: belay status");
     submit_expecting_success(socket, request.into(), verb, Some((WAIT, late)), console).map(drop)
 }

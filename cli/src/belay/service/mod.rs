@@ -134,7 +134,7 @@ fn add(
 ) -> Result<u8, Failure> {
     let name = name.strip_prefix("service:").unwrap_or(name);
     let service = ServiceName::of_kind(ServiceName::RESOURCE_GROUP, name)
-        .map_err(|error| Failure::new(2, format!("belay: {error}")))?;
+        .map_err(|error| Failure::with_status(2, format!("{error}")))?;
     if !protocol_in_force(socket)?.has(FeatureGate::ServicesRun) {
         let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
                     are older with: belay status";

@@ -72,12 +72,12 @@ pub(super) fn run(socket: &Path, options: &Test, console: &mut Console) -> Resul
         }
         if names::service(&connect(socket)?.1, &name).is_some_and(|it| it.state == ServiceState::Failed) {
             let text = format!(
-                "belay: {name} failed to stop completely on {0}, so the test is aborted. Outside a test, Belay could \
+                "{name} failed to stop completely on {0}, so the test is aborted. Outside a test, Belay could \
                  fence {0} for that.\nStop the remaining resources, and fix the cause. The service then stays disabled \
                  until you run: {enable}",
                 host.name
             );
-            return Err(Failure::new(PROBLEMS, text));
+            return Err(Failure::with_status(PROBLEMS, text));
         }
     }
     if let Some(before) = enabled {
@@ -131,7 +131,7 @@ fn test_on(socket: &Path, name: &ServiceName, host: &MemberStatus, console: &mut
     let (request, began) = (ServiceRequest::Test { service: name.clone(), target: host.id }, Instant::now());
     let submitted = submit(connect(socket)?.0, socket, request.into(), Timeouts::from_environment(), console);
     let Submitted::Verdict(verdict) = submitted.map_err(refused)? else {
-        return Err(Failure::new(TIMEOUT_STATUS, "belay: the test has no result yet; see: belay events"));
+        return Err(Failure::with_status(TIMEOUT_STATUS, "the test has no result yet; see: belay events"));
     };
     console.print_now(&plain(&match verdict.code {
         Code::Success => format!("started, checked and stopped in {:.1} s\n", began.elapsed().as_secs_f64()),

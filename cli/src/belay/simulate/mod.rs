@@ -68,7 +68,7 @@ pub(super) fn run(
 ) -> Result<u8, Failure> {
     let steps = steps::parse(matches);
     if steps.is_empty() && config.is_none() {
-        return Err(Failure::new(2, "belay: say what should happen: --fail, --join, --request or --set"));
+        return Err(Failure::with_status(2, "say what should happen: --fail, --join, --request or --set"));
     }
     // Print everything at the end. A partial result before an error could look complete.
     let mut out = String::new();

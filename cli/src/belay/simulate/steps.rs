@@ -73,10 +73,10 @@ impl Step {
 /// Returns the configuration with one changed attribute and a new version.
 fn with_setting(state: &State, setting: &str) -> Result<String, Failure> {
     let wrong = || {
-        Failure::new(
+        Failure::with_status(
             2,
             format!(
-                "belay: --set '{setting}' is not of the form SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, \
+                "--set '{setting}' is not of the form SUBJECT.ATTRIBUTE=VALUE, where SUBJECT is vm:NAME, \
                  service:NAME, node:NAME, domain:NAME, placement or fence_daemon"
             ),
         )
@@ -95,7 +95,7 @@ fn with_setting(state: &State, setting: &str) -> Result<String, Failure> {
     let version = state.config().map_or(0, |config| config.version).saturating_add(1);
     let set = Edit::Set { subject, attribute: attribute.to_owned(), value: Some(value.to_owned()) };
     edit::apply(state.config_text(), &[set, Edit::Version(version)])
-        .map_err(|error| Failure::new(1, format!("belay: --set '{setting}': {error}")))
+        .map_err(|error| Failure::of(format!("--set '{setting}': {error}")))
 }
 
 /// The configuration warnings and errors that the change introduces, one per line.

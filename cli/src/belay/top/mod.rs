@@ -50,8 +50,8 @@ impl<F: Fn(&[OsString], &mut Console) -> Result<u8, Failure> + Copy + Send + 'st
 
 pub(super) fn run(socket: &Path, belay: impl CommandRunner, console: &mut Console) -> Result<u8, Failure> {
     if !console.terminal || console.json.is_some() {
-        let text = "belay: top needs a terminal; in scripts, use: belay status --json, or belay events --follow --json";
-        return Err(Failure::new(2, text));
+        let text = "top needs a terminal; in scripts, use: belay status --json, or belay events --follow --json";
+        return Err(Failure::with_status(2, text));
     }
     // Connect before taking over the terminal. Without a daemon, the error is more useful than an empty screen.
     let (_, status) = connect(socket)?;

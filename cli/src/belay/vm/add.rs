@@ -37,10 +37,10 @@ pub(super) fn run(
     let has = |setting: &str| settings.iter().any(|(key, value)| key == setting && !value.is_empty());
     let on_shared_storage = has("path") || has("xmlfile");
     if on_shared_storage && file.is_some() {
-        return Err(Failure::new(2, "belay: use either --file, or path or xmlfile"));
+        return Err(Failure::with_status(2, "use either --file, or path or xmlfile"));
     }
     if vms.len() > 1 && (file.is_some() || has("xmlfile")) {
-        return Err(Failure::new(2, "belay: a file defines one VM: add each with a command of its own"));
+        return Err(Failure::with_status(2, "a file defines one VM: add each with a command of its own"));
     }
     let edit = |vm: &ServiceName| Edit::AddVm(vm.name().to_owned(), settings.to_vec());
     let (mut new, mut definitions, mut notes) = (Vec::new(), Definitions::new(), String::new());
@@ -234,8 +234,8 @@ pub(super) fn define(
         if let Some(own) = present.text.as_ref().and_then(uuid)
             && uuid(&text).as_ref() != Some(&own)
         {
-            let text = format!("belay: the UUID of {vm} is {own}: it cannot change, so correct the definition");
-            return Err(Failure::new(Code::Invalid.exit_status(), text));
+            let text = format!("the UUID of {vm} is {own}: it cannot change, so correct the definition");
+            return Err(Failure::with_status(Code::Invalid.exit_status(), text));
         }
         console.print(&format!("{} can be version {} of its definition\n", file.display(), present.version + 1))?;
         return Ok(0);

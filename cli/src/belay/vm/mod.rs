@@ -120,7 +120,7 @@ fn vm(name: &str, socket: &Path) -> Result<ServiceName, Failure> {
 
 fn named(name: &str) -> Result<ServiceName, Failure> {
     let wrong =
-        |_| Failure::new(2, format!("belay: '{name}' cannot be the name of a VM: libvirt accepts no such name"));
+        |_| Failure::with_status(2, format!("'{name}' cannot be the name of a VM: libvirt accepts no such name"));
     ServiceName::vm(name).map_err(wrong)
 }
 
@@ -128,7 +128,7 @@ fn named(name: &str) -> Result<ServiceName, Failure> {
 fn new_vms(first: &str, items: &[String]) -> Result<(BTreeSet<ServiceName>, Vec<Setting>), Failure> {
     // A bare word after a setting is more likely a mistyped setting than the name of another VM.
     if let Some(word) = items.iter().skip_while(|item| !item.contains('=')).find(|item| !item.contains('=')) {
-        return Err(Failure::new(2, format!("belay: write it as {word}=VALUE, or name all VMs before the settings")));
+        return Err(Failure::with_status(2, format!("write it as {word}=VALUE, or name all VMs before the settings")));
     }
     let (more, settings) = names_and_settings(items)?;
     let vms = std::iter::once(first).chain(more).map(|name| named(name.strip_prefix("vm:").unwrap_or(name)));

@@ -221,7 +221,7 @@ pub(super) fn screenshot(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     if file.is_none() && console.json.is_none() {
-        return Err(Failure::new(2, "belay: name a file for the picture, or add --json"));
+        return Err(Failure::with_status(2, "name a file for the picture, or add --json"));
     }
     let domain = Domain::running(vm, socket, console)?;
     let bytes = domain.screenshot()?;

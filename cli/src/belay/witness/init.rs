@@ -138,7 +138,7 @@ fn create(
 
 fn check_cluster(socket: &Path, status: &Status) -> Result<(), Failure> {
     if !status.quorate {
-        return Err(Failure::new(Code::Quorum.exit_status(), "belay: this host has no quorum; see: belay status"));
+        return Err(Failure::with_status(Code::Quorum.exit_status(), "this host has no quorum; see: belay status"));
     }
     if protocol_in_force(socket)?.has(FeatureGate::WitnessesVeto) {
         return Ok(());

@@ -46,14 +46,10 @@ pub(super) fn search(socket: &Path, cluster: &Cluster, device: &str) -> Result<U
         if !status.members.iter().any(|member| member.id == node.id && member.online) {
             search.gaps.push(format!("the VMs on {}, which is offline", node.name));
         } else if let Err(error) = search.add_domains(libvirt, cluster) {
-            search.gaps.push(format!("the VMs on {}: {}", node.name, cause(&error)));
+            search.gaps.push(format!("the VMs on {}: {}", node.name, error.cause()));
         }
     }
     Ok(search.finish(device))
-}
-
-fn cause(error: &Failure) -> String {
-    error.to_string().trim_start_matches("belay: ").to_owned()
 }
 
 /// Whether each host assigns this name by itself, in the order in which it finds its devices.
@@ -148,7 +144,7 @@ impl Search {
             }
             match located {
                 Ok(location) => self.disks.push((user.to_owned(), location)),
-                Err(error) => self.gaps.push(format!("disk {target} of {user}: {}", cause(&error))),
+                Err(error) => self.gaps.push(format!("disk {target} of {user}: {}", error.cause())),
             }
         }
     }

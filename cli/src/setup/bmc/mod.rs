@@ -50,7 +50,7 @@ pub(super) fn ask(name: &str, arguments: &HostArgs, console: &mut Console) -> Re
         let password = match &arguments.bmc_password_file {
             Some(file) => secret_files::password(File::open(file))
                 .map_err(|cause| Failure::of(format!("cannot read {}: {cause}", file.display())))?,
-            None if arguments.yes => return Err(Failure::new(2, "belay: --bmc needs --bmc-password-file with --yes")),
+            None if arguments.yes => return Err(Failure::with_status(2, "--bmc needs --bmc-password-file with --yes")),
             None => console.ask_for("  password: ", true)?,
         };
         match Login::new(&endpoint, &user, &password).and_then(|login| detect(name, &login, arguments, console)) {

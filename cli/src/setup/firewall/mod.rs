@@ -233,9 +233,8 @@ pub(crate) fn close_briefly(console: &mut Console) -> Result<(), Failure> {
     let cause = match console.quietly(|quiet| close(false, quiet)) {
         Ok(_) if Firewall::active().is_empty() => NO_FIREWALL.to_owned(),
         Ok(_) => return console.print("The firewall has no rules of Belay now.\n"),
-        Err(failure) => failure.to_string(),
+        Err(failure) => failure.cause(),
     };
-    let cause = cause.trim_start_matches("belay: ");
     console.print_error(&format!("warning: Belay's firewall rules remain: {cause}. Run later: belay firewall close"));
     Ok(())
 }
@@ -262,13 +261,15 @@ pub(crate) fn admit_new_hosts(
         let source = source.ok_or_else(|| Failure::of(format!("no interface has the address {own}; use --from")))?;
         let lock = locks::invite(port, source).map_err(|error| Failure::cannot("register the invitation", &error))?;
         if let Err(failure) = console.quietly(|quiet| update(&Firewall::active(), Wanted::now, false, quiet)) {
-            console.print_error(&format!("warning: port {port} may be closed: {failure}"));
+            console.print_error(&format!("warning: port {port} may be closed: {}", failure.cause()));
         } else {
             console.print_error(&format!("The firewall opens port {port} to {source} while this command runs."));
         }
         Ok::<_, Failure>(lock)
     };
-    admit().inspect_err(|failure| console.print_error(&format!("warning: port {port} may be closed: {failure}"))).ok()
+    admit()
+        .inspect_err(|failure| console.print_error(&format!("warning: port {port} may be closed: {}", failure.cause())))
+        .ok()
 }
 
 /// Updates the rules whenever their inputs change, until the process is stopped.

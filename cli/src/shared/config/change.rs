@@ -287,12 +287,12 @@ pub(crate) fn apply_validated(
         return Ok(Outcome::Overtaken);
     } else if replaces != present {
         let text = format!(
-            "belay: {name} was made for version {replaces}, and version {present} is active.\n\
+            "{name} was made for version {replaces}, and version {present} is active.\n\
              See what has changed since: belay config diff {replaces} {present}\n\
              Take these changes over if you want to keep them. Then set config_version to {}, and apply it again.",
             present + 1
         );
-        return Err(Failure::new(Code::Again.exit_status(), text));
+        return Err(Failure::with_status(Code::Again.exit_status(), text));
     }
     let versions = Versions::new(socket);
     let old = versions.text(present)?;
@@ -336,7 +336,7 @@ pub(crate) fn apply_validated(
         if origin == Origin::Template
             && let Some(why) = effects.refusal
         {
-            return Err(Failure::new(Code::Invalid.exit_status(), format!("belay: in a copy of the cluster, {why}")));
+            return Err(Failure::with_status(Code::Invalid.exit_status(), format!("in a copy of the cluster, {why}")));
         }
         changes_to(version, &effects, console);
         return Ok(Outcome::Shown);

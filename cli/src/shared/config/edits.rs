@@ -22,7 +22,7 @@ pub(crate) fn setting(text: &str) -> Result<Setting, String> {
 /// Separates the words without `=` from the settings.
 pub(crate) fn names_and_settings(items: &[String]) -> Result<(Vec<&str>, Attributes), Failure> {
     let (settings, names): (Vec<_>, Vec<_>) = items.iter().map(String::as_str).partition(|item| item.contains('='));
-    let read = |text| setting(text).map_err(|error| Failure::new(2, format!("belay: {text}: {error}")));
+    let read = |text| setting(text).map_err(|error| Failure::with_status(2, format!("{text}: {error}")));
     Ok((names, settings.into_iter().map(read).collect::<Result<_, _>>()?))
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn with_settings(option: &str, text: &str) -> Result<(String, Attribu
     let mut parts = text.split(',');
     let name = parts.next().unwrap_or_default().to_owned();
     let settings = parts.map(setting).collect::<Result<_, _>>();
-    let settings = settings.map_err(|error| Failure::new(2, format!("belay: {option} {text}: {error}")))?;
+    let settings = settings.map_err(|error| Failure::with_status(2, format!("{option} {text}: {error}")))?;
     Ok((name, settings))
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn in_settings(
             continue;
         }
         if settings.iter().any(|(other, value)| other == secret && !value.is_empty()) {
-            return Err(Failure::new(2, format!("belay: both {secret} and {name} are given: remove one of them")));
+            return Err(Failure::with_status(2, format!("both {secret} and {name} are given: remove one of them")));
         }
         resolved.retain(|(other, _)| other != secret && other != name);
         resolved.push((secret.to_owned(), of_setting(name, file)?));
