@@ -5,9 +5,8 @@
 
 use super::config::findings::valid;
 use super::config::versions::text_in_force;
-use super::virsh::{LOCAL_URI, virsh_within};
-use belay_config::model::libvirt_uri;
-use belay_config::{Cluster, corosync};
+use super::virsh::Libvirt;
+use belay_config::Cluster;
 use belay_proto::NodeId;
 use belay_proto::control::{MemberStatus, ServiceStatus, Status};
 use belay_proto::serving::Serving;
@@ -83,10 +82,10 @@ impl Meter {
                 continue;
             }
             let mut gauge = self.hosts.remove(&host.id).and_then(|thread| thread.join().ok()).unwrap_or_default();
-            let (name, uri, report) = (host.name.clone(), uri_of(host, status, config), report.clone());
+            let (name, libvirt, report) = (host.name.clone(), libvirt_of(host, status, config), report.clone());
             let thread = thread::spawn(move || {
                 let began = Instant::now();
-                let load = uri.and_then(|uri| gauge.measure(&name, &uri));
+                let load = libvirt.and_then(|libvirt| gauge.measure(&libvirt));
                 report(load.unwrap_or_else(|error| HostLoad::failed(&name, error)));
                 // A status may come many times a second. Leave some slack for one that comes once per interval.
                 thread::sleep(gauge.backoff.max((INTERVAL * 2 / 3).saturating_sub(began.elapsed())));
@@ -97,8 +96,8 @@ impl Meter {
     }
 }
 
-/// The URI of a host's libvirt, or why that host is not measured.
-fn uri_of(host: &MemberStatus, status: &Status, config: Option<&Cluster>) -> Result<String, String> {
+/// A host's libvirt, or why that host is not measured.
+fn libvirt_of(host: &MemberStatus, status: &Status, config: Option<&Cluster>) -> Result<Libvirt, String> {
     let hangs = |vm: &&ServiceStatus| {
         vm.owner == Some(host.id) && matches!(vm.serving(), Serving::QemuHangs | Serving::StorageHangs)
     };
@@ -106,13 +105,10 @@ fn uri_of(host: &MemberStatus, status: &Status, config: Option<&Cluster>) -> Res
         return Err(format!("{} hangs, and a measurement would keep libvirt waiting for it", vm.name));
     }
     if host.local {
-        return Ok(LOCAL_URI.to_owned());
+        return Ok(Libvirt { host: host.name.clone(), ..Libvirt::here() });
     }
     let config = config.ok_or("only root can measure another host")?;
-    let address = config.nodes.get(&host.id).map_or(host.name.as_str(), corosync::address);
-    let uri = libvirt_uri(config.migration_uri.as_deref(), address);
-    // ssh must not ask for a password in the middle of `belay top`.
-    Ok(format!("{uri}{}no_tty=1", if uri.contains('?') { '&' } else { '?' }))
+    Ok(Libvirt::of(host.id, None, config, status).without_prompts())
 }
 
 /// What is remembered of one host between two measurements.
@@ -123,20 +119,20 @@ struct Gauge {
 }
 
 impl Gauge {
-    fn measure(&mut self, host: &str, uri: &str) -> Result<HostLoad, String> {
+    fn measure(&mut self, libvirt: &Libvirt) -> Result<HostLoad, String> {
         let (then, before) = match self.last.take().filter(|(then, _)| then.elapsed() < ANSWERS_WITHIN) {
             Some(last) => last,
-            None => self.read(host, uri).inspect(|_| thread::sleep(FIRST_INTERVAL))?,
+            None => self.read(libvirt).inspect(|_| thread::sleep(FIRST_INTERVAL))?,
         };
-        let (now, reading) = self.read(host, uri)?;
-        let load = reading.since(&before, now - then, host);
+        let (now, reading) = self.read(libvirt)?;
+        let load = reading.since(&before, now - then, &libvirt.host);
         self.last = Some((now, reading));
         Ok(load)
     }
 
-    fn read(&mut self, host: &str, uri: &str) -> Result<(Instant, Reading), String> {
+    fn read(&mut self, libvirt: &Libvirt) -> Result<(Instant, Reading), String> {
         let began = Instant::now();
-        let text = virsh_within(ANSWERS_WITHIN, host, uri, &["--readonly", COMMANDS], identity);
+        let text = libvirt.run_within(ANSWERS_WITHIN, &["--readonly", COMMANDS], identity);
         self.backoff = if began.elapsed() < ANSWERS_WITHIN { Duration::ZERO } else { BACKOFF.max(self.backoff * 2) };
         let text = text.map_err(|failure| failure.cause())?;
         Ok((Instant::now(), Reading::parse(&text)))

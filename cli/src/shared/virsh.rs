@@ -1,37 +1,79 @@
 //! Runs `virsh` against the libvirt of this host or of another one.
 
 use super::console::Failure;
+use belay_config::model::{Vm, libvirt_uri};
+use belay_config::{Cluster, corosync};
+use belay_proto::NodeId;
+use belay_proto::control::Status;
 use belay_system::program::Program;
 use std::time::Duration;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const LOCAL_URI: &str = "qemu:///system";
 
-pub(crate) const LOCAL_URI: &str = "qemu:///system";
-
-/// Returns what the command has printed. `host` names the host in an error.
-pub(crate) fn virsh(
-    host: &str,
-    uri: &str,
-    words: &[&str],
-    prepare: impl FnOnce(Program) -> Program,
-) -> Result<String, Failure> {
-    virsh_within(ANSWERS_WITHIN, host, uri, words, prepare)
+/// The libvirt of a host, and the way to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Libvirt {
+    /// The host's name in messages.
+    pub(crate) host: String,
+    pub(crate) uri: String,
+    pub(crate) is_local: bool,
 }
 
-/// The same with another time limit.
-pub(crate) fn virsh_within(
-    limit: Duration,
-    host: &str,
-    uri: &str,
-    words: &[&str],
-    prepare: impl FnOnce(Program) -> Program,
-) -> Result<String, Failure> {
-    let program = Program::new("virsh", limit).args(["--quiet", "--connect", uri]).args(words);
-    let ended = prepare(program).run().map_err(|error| Failure::of(format!("libvirt on {host} ({uri}): {error}")))?;
-    let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default().trim_start_matches("error: ");
-    if ended.status.success() {
-        Ok(ended.stdout)
-    } else {
-        Err(Failure::of(format!("libvirt on {host} ({uri}): {said}")))
+impl Libvirt {
+    /// The libvirt of the host on which the command runs.
+    pub(crate) fn here() -> Self {
+        Self { host: "this host".to_owned(), uri: LOCAL_URI.to_owned(), is_local: true }
+    }
+
+    /// Reaches another host as a migration of `vm` does. Without a VM, it takes the cluster's `migration_uri`, or else
+    /// that of any VM, because a file of the Cluster Suite has only those.
+    pub(crate) fn of(host: NodeId, vm: Option<&Vm>, cluster: &Cluster, status: &Status) -> Self {
+        let name = super::names::member_name(status, host);
+        let uri = if host == status.node {
+            vm.and_then(|vm| vm.hypervisor_uri.clone()).unwrap_or(LOCAL_URI.to_owned())
+        } else {
+            let of_any_vm = || cluster.services.values().find_map(|it| it.kind.vm()?.migration_uri.as_deref());
+            let template = match vm {
+                Some(vm) => vm.migration_uri.as_deref(),
+                None => cluster.migration_uri.as_deref().or_else(of_any_vm),
+            };
+            let mapped = vm.and_then(|vm| vm.migration_mapping.get(&name)).map(String::as_str);
+            libvirt_uri(template, mapped.or(cluster.nodes.get(&host).map(corosync::address)).unwrap_or(&name))
+        };
+        Self { uri: belay_config::without_password(&uri).to_string(), host: name, is_local: host == status.node }
+    }
+
+    /// Keeps ssh from asking for a password.
+    pub(crate) fn without_prompts(mut self) -> Self {
+        if !self.is_local {
+            self.uri += if self.uri.contains('?') { "&no_tty=1" } else { "?no_tty=1" };
+        }
+        self
+    }
+
+    /// Returns what the command has printed. ssh can ask for a password.
+    pub(crate) fn ask(&self, words: &[&str]) -> Result<String, Failure> {
+        self.run(words, Program::in_foreground)
+    }
+
+    /// The same for a program that `prepare` sets up.
+    pub(crate) fn run(&self, words: &[&str], prepare: impl FnOnce(Program) -> Program) -> Result<String, Failure> {
+        self.run_within(ANSWERS_WITHIN, words, prepare)
+    }
+
+    /// The same with another time limit.
+    pub(crate) fn run_within(
+        &self,
+        limit: Duration,
+        words: &[&str],
+        prepare: impl FnOnce(Program) -> Program,
+    ) -> Result<String, Failure> {
+        let Self { host, uri, .. } = self;
+        let failed = |cause: &str| Failure::of(format!("libvirt on {host} ({uri}): {cause}"));
+        let program = Program::new("virsh", limit).args(["--quiet", "--connect", uri]).args(words);
+        let ended = prepare(program).run().map_err(|error| failed(&error.to_string()))?;
+        let said = ended.stderr.lines().rfind(|line| !line.is_empty()).unwrap_or_default();
+        if ended.status.success() { Ok(ended.stdout) } else { Err(failed(said.trim_start_matches("error: "))) }
     }
 }

@@ -7,7 +7,7 @@
 use crate::setup::files::write;
 use crate::shared::console::Failure;
 use crate::shared::paths::{cluster_conf, state_dir};
-use crate::shared::virsh::{LOCAL_URI, virsh};
+use crate::shared::virsh::Libvirt;
 use belay_proto::hook::{TEST, VMS, by_uuid};
 use belay_proto::text::{clean, command};
 use belay_system::mounts::Mounts;
@@ -148,5 +148,5 @@ fn names(domains: &[Domain]) -> String {
 }
 
 fn local(words: &[&str]) -> Result<String, Failure> {
-    virsh("this host", LOCAL_URI, words, |program| program)
+    Libvirt::here().run(words, |program| program)
 }

@@ -4,16 +4,14 @@ use crate::shared::config::findings::valid;
 use crate::shared::config::versions::text_in_force;
 use crate::shared::console::{Console, Failure, plain};
 use crate::shared::daemon::{connect_and_warn, named_service};
-use crate::shared::names::{member_name, service};
-use crate::shared::virsh::{LOCAL_URI, virsh};
+use crate::shared::names::service;
+use crate::shared::virsh::Libvirt;
 use base64ct::{Base64, Encoding};
 use belay_config::corosync;
 use belay_config::definition::{portable, portable_running};
-use belay_config::model::libvirt_uri;
 use belay_proto::agent::DomainDefinition;
 use belay_proto::control::Status;
 use belay_proto::{NodeId, ServiceName};
-use belay_system::program::Program;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::Serialize;
 use std::fs::File;
@@ -29,15 +27,14 @@ const PICTURE_MAX_MIB: u64 = 32;
 
 /// Runs `virsh` for this host's libvirt, with this text on its standard input.
 pub(super) fn virsh_here(words: &[&str], input: String) -> Result<String, Failure> {
-    virsh("this host", LOCAL_URI, words, |program| program.input(input))
+    Libvirt::here().run(words, |program| program.input(input))
 }
 
 /// A domain, and the libvirt that runs it.
 pub(super) struct Domain {
     name: String,
-    host: String,
     address: String,
-    uri: String,
+    libvirt: Libvirt,
 }
 
 /// The host on which a VM runs that Belay does not protect.
@@ -53,25 +50,14 @@ pub(super) fn host_of_unmanaged(status: &Status, name: &str) -> Result<Option<No
 
 impl Domain {
     pub(super) fn on(host: NodeId, vm: &ServiceName, socket: &Path, status: &Status) -> Result<Self, Failure> {
-        let (config, name) = (valid("cluster.conf", &text_in_force(socket)?)?, member_name(status, host));
-        let address = config.nodes.get(&host).map_or(name.as_str(), corosync::address).to_owned();
-        let uri = match config.services.get(vm).and_then(|service| service.kind.vm()) {
-            own if host == status.node => own.and_then(|it| it.hypervisor_uri.clone()).unwrap_or(LOCAL_URI.to_owned()),
-            Some(own) => {
-                libvirt_uri(own.migration_uri.as_deref(), own.migration_mapping.get(&name).unwrap_or(&address))
-            }
-            None => libvirt_uri(config.migration_uri.as_deref(), &address),
-        };
-        Ok(Self {
-            name: vm.name().to_owned(),
-            host: name,
-            address,
-            uri: belay_config::without_password(&uri).to_string(),
-        })
+        let config = valid("cluster.conf", &text_in_force(socket)?)?;
+        let libvirt = Libvirt::of(host, config.services.get(vm).and_then(|service| service.kind.vm()), &config, status);
+        let address = config.nodes.get(&host).map_or(libvirt.host.as_str(), corosync::address).to_owned();
+        Ok(Self { name: vm.name().to_owned(), address, libvirt })
     }
 
     fn virsh(&self, words: &[&str]) -> Result<String, Failure> {
-        virsh(&self.host, &self.uri, words, Program::in_foreground)
+        self.libvirt.ask(words)
     }
 
     /// The domain of a VM that is running, whether Belay protects it or not.
@@ -100,7 +86,7 @@ impl Domain {
     }
 
     fn uuid(&self) -> Result<String, Failure> {
-        self.find()?.ok_or_else(|| Failure::of(format!("{} is no longer running on {}", self.name, self.host)))
+        self.find()?.ok_or_else(|| Failure::of(format!("{} is no longer running on {}", self.name, self.libvirt.host)))
     }
 
     pub(super) fn ensure_reachable(&self) -> Result<(), Failure> {
@@ -184,10 +170,10 @@ pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &m
     if !screen && console.terminal && console.json.is_none() && has_serial() {
         console.print_now(&plain(&format!(
             "{} runs on {}. A migration closes this connection.\n",
-            domain.name, domain.host
+            domain.name, domain.libvirt.host
         )))?;
         #[expect(clippy::disallowed_methods, reason = "a console has no time limit")]
-        let error = Command::new("virsh").args(["--connect", &domain.uri, "console", "--safe", &uuid]).exec();
+        let error = Command::new("virsh").args(["--connect", &domain.libvirt.uri, "console", "--safe", &uuid]).exec();
         return Err(Failure::cannot("start virsh", &error));
     }
     if !screen && console.json.is_none() {
@@ -197,7 +183,7 @@ pub(super) fn console(socket: &Path, vm: &ServiceName, screen: bool, console: &m
     let address = belay_proto::value::bracketed(&domain.address);
     let viewer =
         belay_proto::text::command(&["virt-viewer", "--connect", &format!("qemu+ssh://root@{address}/system"), &uuid]);
-    console.print_result(&Screen { host: domain.host, display: with_port(display.trim()) }, |it, _| {
+    console.print_result(&Screen { host: domain.libvirt.host, display: with_port(display.trim()) }, |it, _| {
         plain(&format!(
             "The screen of {} is {} on {}. Open it from your desk with:\n  {viewer}\n",
             domain.name, it.display, it.host
@@ -230,7 +216,8 @@ pub(super) fn screenshot(
         new.and_then(|mut new| new.write_all(&bytes)).map_err(|error| Failure::of_file("write", file, &error))?;
     }
     let format = if bytes.starts_with(b"\x89PNG") { "PNG" } else { "PPM" };
-    let picture = Picture { host: domain.host, format, base64: file.is_none().then(|| Base64::encode_string(&bytes)) };
+    let picture =
+        Picture { host: domain.libvirt.host, format, base64: file.is_none().then(|| Base64::encode_string(&bytes)) };
     console
         .print_result(&picture, |it, _| plain(&format!("Saved the screen of {vm} on {} as {format}.\n", it.host)))?;
     Ok(0)

@@ -7,15 +7,13 @@
 use crate::shared::config::definition_files;
 use crate::shared::console::Failure;
 use crate::shared::daemon::{call, connect};
-use crate::shared::virsh::{LOCAL_URI, virsh};
+use crate::shared::virsh::Libvirt;
+use belay_config::Cluster;
 use belay_config::definition::{Drive, Location, Pool, VmDefinition, Volume, with_known_disks};
-use belay_config::model::libvirt_uri;
-use belay_config::{Cluster, corosync};
 use belay_proto::ServiceName;
 use belay_proto::control::BackupParameters;
 use belay_proto::tree::ResourceKind;
 use belay_system::device::overlap;
-use belay_system::program::Program;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -38,14 +36,10 @@ pub(super) fn search(socket: &Path, cluster: &Cluster, device: &str) -> Result<U
     search.add_services(cluster);
     search.add_protected_vms(socket, cluster)?;
     let (_, status) = connect(socket)?;
-    let of_a_vm = || cluster.services.values().find_map(|it| it.kind.vm()?.migration_uri.as_deref());
-    let migration_uri = cluster.migration_uri.as_deref().or_else(of_a_vm);
     for node in cluster.nodes.values() {
-        let remote = libvirt_uri(migration_uri, corosync::address(node));
-        let libvirt = Libvirt { host: &node.name, uri: if node.id == status.node { LOCAL_URI } else { &remote } };
         if !status.members.iter().any(|member| member.id == node.id && member.online) {
             search.gaps.push(format!("the VMs on {}, which is offline", node.name));
-        } else if let Err(error) = search.add_domains(libvirt, cluster) {
+        } else if let Err(error) = search.add_domains(&Libvirt::of(node.id, None, cluster, &status), cluster) {
             search.gaps.push(format!("the VMs on {}: {}", node.name, error.cause()));
         }
     }
@@ -56,18 +50,6 @@ pub(super) fn search(socket: &Path, cluster: &Cluster, device: &str) -> Result<U
 fn is_named_by_its_host(path: &str) -> bool {
     let is_kernel_name = path.strip_prefix("/dev/").is_some_and(|name| !name.contains('/'));
     is_kernel_name || path.starts_with("/dev/mapper/mpath")
-}
-
-#[derive(Clone, Copy)]
-struct Libvirt<'a> {
-    host: &'a str,
-    uri: &'a str,
-}
-
-impl Libvirt<'_> {
-    fn ask(self, words: &[&str]) -> Result<String, Failure> {
-        virsh(self.host, self.uri, words, Program::in_foreground)
-    }
 }
 
 #[derive(Default)]
@@ -93,7 +75,7 @@ impl Search {
     }
 
     fn add_protected_vms(&mut self, socket: &Path, cluster: &Cluster) -> Result<(), Failure> {
-        let (here, mut in_files) = (Libvirt { host: "this host", uri: LOCAL_URI }, definition_files::read(cluster));
+        let (here, mut in_files) = (&Libvirt::here(), definition_files::read(cluster));
         for (name, vm) in call(socket, &BackupParameters {})?.services {
             match in_files.remove(&name).or(vm.definition.map(Ok)) {
                 Some(Ok(text)) => {
@@ -109,7 +91,7 @@ impl Search {
     }
 
     /// Adds all domains of a host, both as they are running and as they would start.
-    fn add_domains(&mut self, libvirt: Libvirt<'_>, cluster: &Cluster) -> Result<(), Failure> {
+    fn add_domains(&mut self, libvirt: &Libvirt, cluster: &Cluster) -> Result<(), Failure> {
         let uuids = libvirt.ask(&["list", "--all", "--uuid"])?;
         for uuids in Vec::from_iter(uuids.split_whitespace()).chunks(DOMAINS_PER_CALL) {
             let commands = Vec::from_iter(uuids.iter().map(|it| format!("dumpxml {it}; dumpxml --inactive {it}")));
@@ -131,13 +113,13 @@ impl Search {
         Ok(())
     }
 
-    fn add_disks(&mut self, user: &str, xml: &str, libvirt: Libvirt<'_>) {
+    fn add_disks(&mut self, user: &str, xml: &str, libvirt: &Libvirt) {
         for Drive { location, target, .. } in Drive::all(xml) {
             let located =
                 if let Location::Volume(volume) = &location { self.locate(volume, libvirt) } else { Ok(location) };
             // Such a name is still compared, because hosts with the same hardware usually assign the same names.
             if let Ok(Location::Path(path)) = &located
-                && libvirt.uri != LOCAL_URI
+                && !libvirt.is_local
                 && is_named_by_its_host(path)
             {
                 self.gaps.push(format!("disk {target} of {user}, because {path} may be another device there"));
@@ -149,8 +131,8 @@ impl Search {
         }
     }
 
-    fn locate(&mut self, volume: &Volume, libvirt: Libvirt<'_>) -> Result<Location, Failure> {
-        let key = (libvirt.host.to_owned(), volume.pool.clone());
+    fn locate(&mut self, volume: &Volume, libvirt: &Libvirt) -> Result<Location, Failure> {
+        let key = (libvirt.host.clone(), volume.pool.clone());
         if !self.pools.contains_key(&key) {
             self.pools.insert(key.clone(), libvirt.ask(&["pool-dumpxml", "--pool", &volume.pool])?);
         }
