@@ -23,29 +23,10 @@ pub fn embed_root(uri: &str) -> Option<PathBuf> {
     if base != "qemu:///embed" {
         return None;
     }
-    query.split('&').find_map(|pair| pair.strip_prefix("root=")).map(|root| PathBuf::from(percent_decoded(root)))
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let code = tail
-            .get(..2)
-            .and_then(|hex| std::str::from_utf8(hex).ok())
-            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        match (first, code) {
-            (b'%', Some(byte)) => {
-                bytes.push(byte);
-                rest = &tail[2..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("root="))
+        .map(|root| PathBuf::from(&*percent_encoding::percent_decode_str(root).decode_utf8_lossy()))
 }
 
 /// The domain's name and UUID from QEMU's arguments. libvirt writes `-name guest=NAME,…`, with two commas for one in

@@ -1,35 +1,24 @@
 //! An IP network, or a single address.
 
+use ipnet::IpNet;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// Its address has no bits set beyond the prefix, and a single address is printed without one. ufw stores networks in
 /// that form, so a rule that is read back equals the one that was added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Network {
-    pub(crate) address: IpAddr,
-    prefix: u32,
-}
-
-fn bits(address: IpAddr) -> u32 {
-    if address.is_ipv4() { 32 } else { 128 }
-}
+pub(crate) struct Network(IpNet);
 
 impl Network {
-    fn new(address: IpAddr, prefix: u32) -> Option<Self> {
-        let rest = bits(address).checked_sub(prefix)?;
-        let address = match address {
-            IpAddr::V4(it) => Ipv4Addr::from_bits(it.to_bits() & u32::MAX.checked_shl(rest).unwrap_or(0)).into(),
-            IpAddr::V6(it) => Ipv6Addr::from_bits(it.to_bits() & u128::MAX.checked_shl(rest).unwrap_or(0)).into(),
-        };
-        Some(Self { address, prefix })
+    pub(crate) fn single(address: IpAddr) -> Self {
+        Self(address.into())
     }
 
-    pub(crate) fn single(address: IpAddr) -> Self {
-        Self { address, prefix: bits(address) }
+    pub(crate) fn address(self) -> IpAddr {
+        self.0.addr()
     }
 
     /// The network of the interface that has this address.
@@ -38,16 +27,11 @@ impl Network {
             it.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| it.as_sockaddr_in6().map(|it| it.ip().into()))
         };
         let card = getifaddrs().ok()?.find(|card| card.address.and_then(ip) == Some(own))?;
-        let prefix = match ip(card.netmask?)? {
-            IpAddr::V4(mask) => mask.to_bits().count_ones(),
-            IpAddr::V6(mask) => mask.to_bits().count_ones(),
-        };
-        Self::new(own, prefix)
+        Some(Self(IpNet::with_netmask(own, ip(card.netmask?)?).ok()?.trunc()))
     }
 
     pub(crate) fn overlaps(self, other: Self) -> bool {
-        let prefix = self.prefix.min(other.prefix);
-        Self::new(self.address, prefix) == Self::new(other.address, prefix)
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 }
 
@@ -56,9 +40,10 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let network = match text.split_once('/') {
+            // `IpNet`'s own parser accepts leading zeros, which other programs read as octal numbers.
             Some((address, prefix)) => {
                 let parts = address.parse().ok().zip(prefix.parse().ok().filter(|prefix| *prefix > 0));
-                parts.and_then(|(address, prefix)| Self::new(address, prefix))
+                parts.and_then(|(address, prefix)| Some(Self(IpNet::new(address, prefix).ok()?.trunc())))
             }
             None => text.parse().ok().map(Self::single),
         };
@@ -68,8 +53,7 @@ impl FromStr for Network {
 
 impl fmt::Display for Network {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { address, prefix } = *self;
-        if prefix == bits(address) { write!(formatter, "{address}") } else { write!(formatter, "{address}/{prefix}") }
+        if *self == Self::single(self.address()) { self.address().fmt(formatter) } else { self.0.fmt(formatter) }
     }
 }
 
@@ -85,7 +69,7 @@ mod tests {
         assert!(network("192.0.2.14").overlaps(network("192.0.0.0/16")));
         assert!(!network("192.0.2.14").overlaps(network("192.0.3.0/24")));
         assert!(!network("0.0.0.1/1").overlaps(network("::/1")));
-        for wrong in ["node1", "192.0.2.0/33", "192.0.2.0/", "0.0.0.0/0"] {
+        for wrong in ["node1", "192.0.2.0/33", "192.0.2.0/", "192.0.2.010/32", "0.0.0.0/0"] {
             assert!(wrong.parse::<Network>().is_err(), "{wrong}");
         }
     }

@@ -2,6 +2,7 @@
 //! in base64.
 
 use super::SHORTEST;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
@@ -31,8 +32,8 @@ pub(super) fn of(secret: &str) -> Vec<String> {
 }
 
 fn in_url(secret: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    secret.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(secret, ENCODED).to_string()
 }
 
 /// The base64 form within a longer text (`user:password`). `before` is the number of bytes before the secret, modulo 3.

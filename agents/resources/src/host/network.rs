@@ -35,7 +35,7 @@ impl Network {
             // An address with a label has the name `eth0:1`.
             let name = entry.interface_name.split(':').next().unwrap_or_default().to_owned();
             if let Some(address) = ip(entry.address) {
-                let prefix = ip(entry.netmask).map_or(0, |mask| bits(mask).count_ones() as u8);
+                let prefix = ip(entry.netmask).and_then(|mask| ipnet::ip_mask_to_prefix(mask).ok()).unwrap_or(0);
                 network.addresses.push(Assigned { address, prefix, interface: name });
                 continue;
             }
@@ -63,20 +63,11 @@ impl Network {
 impl Assigned {
     /// Whether `address` is in the same subnet as this one.
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
-        let common = (bits(self.address) ^ bits(address)).leading_zeros();
-        self.address.is_ipv4() == address.is_ipv4() && common >= u32::from(self.prefix)
+        ipnet::IpNet::new(self.address, self.prefix).is_ok_and(|subnet| subnet.contains(&address))
     }
 }
 
 fn ip(address: Option<SockaddrStorage>) -> Option<IpAddr> {
     let address = address?;
     address.as_sockaddr_in().map(|it| it.ip().into()).or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
-}
-
-/// The bits of an address, left-aligned, so that IPv4 and IPv6 prefixes can be compared in the same way.
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(address) => u128::from(address.to_bits()) << 96,
-        IpAddr::V6(address) => address.to_bits(),
-    }
 }

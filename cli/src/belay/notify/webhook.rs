@@ -94,9 +94,7 @@ fn escaped(text: &str, settings: &Notifications) -> String {
         let quoted = json!(text).to_string();
         quoted[1..quoted.len() - 1].to_owned()
     } else if settings.sends("urlencoded") {
-        let encoded =
-            |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).into() } else { format!("%{byte:02X}") };
-        text.bytes().map(encoded).collect()
+        percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
     } else if settings.sends("xml") || settings.sends("html") {
         entities(text).replace('"', "&quot;").replace('\'', "&#39;")
     } else {

@@ -67,7 +67,7 @@ pub(super) fn change(difference: &Difference) -> Result<(), String> {
 
 /// The rule exactly as firewalld lists it.
 fn rich_rule((source, ports): &Opening) -> String {
-    let (family, range) = (if source.address.is_ipv4() { "ipv4" } else { "ipv6" }, ports.text('-'));
+    let (family, range) = (if source.address().is_ipv4() { "ipv4" } else { "ipv6" }, ports.text('-'));
     format!(
         r#"{MARK}family="{family}" source address="{source}" port port="{range}" protocol="{}" accept"#,
         ports.protocol
@@ -102,14 +102,14 @@ fn zones_of(source: Network, interface: Option<&str>, zones: &[Zone], default: &
     let of_interface = zones.iter().find(|zone| zone.interfaces.iter().any(matches)).map_or(default, |zone| &zone.name);
     let may_claim = |claim: &String| claim.parse().ok().is_none_or(|network| source.overlaps(network));
     let stays_closed =
-        |zone: &Zone| source != Network::single(source.address) && matches!(&*zone.name, "drop" | "block");
+        |zone: &Zone| source != Network::single(source.address()) && matches!(&*zone.name, "drop" | "block");
     let claiming = zones.iter().filter(|zone| !stays_closed(zone) && zone.sources.iter().any(may_claim));
     claiming.map(|zone| zone.name.clone()).chain([of_interface.to_owned()]).collect()
 }
 
 /// The interface through which this host reaches the source, or `None` if it has no route there.
 fn interface_towards(source: Network) -> Option<String> {
-    let routes = run("ip", &["-json", "route", "get", &source.address.to_string()]).ok()?;
+    let routes = run("ip", &["-json", "route", "get", &source.address().to_string()]).ok()?;
     Some(serde_json::from_str::<Value>(&routes).ok()?[0]["dev"].as_str()?.to_owned())
 }
 
