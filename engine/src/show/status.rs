@@ -85,7 +85,7 @@ fn member_status(
         since: Some(state.date(record.since)),
         detail: member_detail(state, id, record, now),
         fenced: record.fenced.map(|at| state.date(at)),
-        unprotected: state.fencing_gap(id, record),
+        unprotected: state.fencing_gap(id, record).map(|gap| gap.text),
         agent_output: super::fencing::agent_output(state.overview(), id),
         memory_mib: state.capacity(id).0,
         used_mib: used_mib.saturating_add(record.unmanaged.size.unwrap_or_default().memory_mib),

@@ -1,6 +1,7 @@
 //! Finds the hosts that an event leaves unprotected, by the same rule as `belay check --protected`.
 
 use super::{SimulatedEvent, WhatIf};
+use crate::state::fencing::protection::{Gap, GapKind};
 use belay_proto::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ const NOT_ARMED_YET: &str =
 
 /// For each host, why its VMs might not be recovered if it failed.
 #[derive(Clone, Debug)]
-pub struct Protection(BTreeMap<NodeId, Option<String>>);
+pub struct Protection(BTreeMap<NodeId, Option<Gap>>);
 
 /// A host whose VMs might not be recovered if it failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -37,7 +38,9 @@ impl WhatIf {
         let gap = |host: NodeId| {
             let record = copy.state.node(host)?;
             let is_arming = record.watchdog.wanted && record.watchdog.asked > self.began;
-            copy.state.fencing_gap(host, record).map(|gap| if is_arming { NOT_ARMED_YET.to_owned() } else { gap })
+            copy.state
+                .fencing_gap(host, record)
+                .map(|gap| if is_arming { GapKind::WatchdogNotArmed.explained(NOT_ARMED_YET) } else { gap })
         };
         Protection(hosts.into_iter().map(|host| (host, gap(host))).collect())
     }
@@ -47,10 +50,10 @@ impl WhatIf {
     #[must_use]
     pub fn unprotected_since(&self, before: &Protection) -> Vec<UnprotectedHost> {
         let found = self.protection().0.into_iter().filter_map(|(host, gap)| {
-            let (reason, earlier) = (gap?, before.0.get(&host)?.as_ref());
+            let (Gap { kind, text: reason }, earlier) = (gap?, before.0.get(&host)?.as_ref());
             let has_devices = self.state.overview().context.host(host).is_some_and(|it| !it.methods.is_empty());
-            let gains_fallback = reason == NOT_ARMED_YET && has_devices;
-            let is_worse = earlier.is_none_or(|earlier| *earlier != reason && !gains_fallback);
+            let gains_fallback = kind == GapKind::WatchdogNotArmed && has_devices;
+            let is_worse = earlier.is_none_or(|earlier| earlier.kind != kind && !gains_fallback);
             is_worse.then(|| UnprotectedHost { host: self.state.node_name(host), reason })
         });
         found.collect()

@@ -7,13 +7,44 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::membership::record::NodeRecord;
 
-use belay_config::model::{BmcOnly, Cluster, Device, Method, Node, WatchdogUse};
+use belay_config::model::{BmcOnly, Cluster, Device, Method, Node, UnprovenFencing, WatchdogUse};
 
 use belay_proto::entry::{DeviceProblem, FenceOutcome};
 use belay_proto::{FeatureGate, NodeId};
 use serde::{Deserialize, Serialize};
 
 const BMC_ALONE: &str = "its BMC alone does not cover a loss of power";
+
+/// Why the VMs of a member might not be recovered if it is lost.
+#[derive(Clone, Debug)]
+pub(crate) struct Gap {
+    pub(crate) kind: GapKind,
+    /// The explanation for administrators, with what to do about it.
+    pub(crate) text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GapKind {
+    /// The host was never fenced with its present devices.
+    Untested,
+    /// The host has no proof without its BMC, and may be untested too.
+    PowerLoss {
+        is_untested: bool,
+    },
+    WatchdogFailed,
+    /// Only a simulation has this: the host has yet to arm the watchdog that it depends on.
+    WatchdogNotArmed,
+    NoDevice,
+    Unproven(UnprovenFencing),
+    Unusable(Objection),
+    DevicesFail,
+}
+
+impl GapKind {
+    pub(crate) fn explained(self, text: impl Into<String>) -> Gap {
+        Gap { kind: self, text: text.into() }
+    }
+}
 
 /// The result of a member's latest check of the other hosts' fence devices.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,66 +61,69 @@ impl DeviceReport {
 }
 
 impl State {
-    /// Why the VMs of a member might not be recovered if it is lost, and what to do about that.
-    pub(crate) fn fencing_gap(&self, node: NodeId, record: &NodeRecord) -> Option<String> {
+    /// The most important gap in the protection of a member.
+    pub(crate) fn fencing_gap(&self, node: NodeId, record: &NodeRecord) -> Option<Gap> {
         self.gap_including(self.power_loss_risk(node), node, record)
     }
 
     /// The same without [`Self::power_loss_risk`], for a report that lists that separately.
     #[must_use]
     pub fn other_fencing_gap(&self, node: NodeId) -> Option<String> {
-        self.gap_including(None, node, self.node(node)?)
+        self.gap_including(None, node, self.node(node)?).map(|gap| gap.text)
     }
 
-    fn gap_including(&self, power_loss_risk: Option<String>, node: NodeId, record: &NodeRecord) -> Option<String> {
+    fn gap_including(&self, power_loss_risk: Option<String>, node: NodeId, record: &NodeRecord) -> Option<Gap> {
         let overview = self.overview();
         let config = overview.context.cluster().filter(|config| config.nodes.len() > 1 && record.in_view())?;
         let methods = &config.nodes.get(&node)?.methods;
         let name = overview.context.node_name(node);
-        let untested = |more: &str| {
+        let untested = |kind: GapKind, more: &str| {
             let text = format!("it was never fenced so far with these devices{more}: belay fence test {name}");
-            record.is_untested().then_some(text)
+            record.is_untested().then(|| kind.explained(text))
         };
         if record.watchdog.timeout.is_some() {
             // The watchdog protects the host. But if it is only the fallback, the devices are tried first, and one with
             // a wrong address would power off another host, so they still need a test.
             let is_second = config.fence_daemon.watchdog == WatchdogUse::Fallback && !methods.is_empty();
-            return if is_second { untested("; to test them, run on another host") } else { None };
+            return if is_second { untested(GapKind::Untested, "; to test them, run on another host") } else { None };
         }
         if record.past_fencing.watchdog_failed {
-            return Some(format!(
-                "its watchdog has failed to reset it; repair the watchdog, then run: belay node trust {name}"
-            ));
+            let text =
+                format!("its watchdog has failed to reset it; repair the watchdog, then run: belay node trust {name}");
+            return Some(GapKind::WatchdogFailed.explained(text));
         }
         if methods.is_empty() {
-            return Some(
-                "it has no fence device and no watchdog, so Belay cannot fence it; see: belay fence-device add --help"
-                    .to_owned(),
-            );
+            let text =
+                "it has no fence device and no watchdog, so Belay cannot fence it; see: belay fence-device add --help";
+            return Some(GapKind::NoDevice.explained(text));
         }
         if let Some(risk) = unproven::risk(overview.context, overview.membership, node) {
-            return Some(risk);
+            return Some(GapKind::Unproven(unproven::setting(overview.context, config)).explained(risk));
         }
         let usable = self.usable_methods(node, Purpose::Protect);
         if usable.is_empty() {
             // `fence_kdump` usually comes before a real method, whose fault is then the one to correct.
             let objections = methods.iter().filter_map(|method| self.objection(node, method, Purpose::Protect));
-            return Some(match objections.min_by_key(|(objection, _)| *objection == Objection::NeedsCrash)? {
-                (Objection::Miswired, _) => {
-                    format!(
-                        "its fence devices may control another machine; correct them, then run: belay fence test {name}"
-                    )
-                }
-                (_, why) => why,
-            });
+            let (objection, mut why) = objections.min_by_key(|(objection, _)| *objection == Objection::NeedsCrash)?;
+            if objection == Objection::Miswired {
+                why = format!(
+                    "its fence devices may control another machine; correct them, then run: belay fence test {name}"
+                );
+            }
+            return Some(GapKind::Unusable(objection).explained(why));
         }
         if let Some(problem) = overview.fails_for_all(node, &usable) {
             let (device, reason) = (&problem.device, super::faults::describe_problem(overview.context, problem));
-            return Some(format!("no other host can fence it: device {device}: {reason}"));
+            return Some(
+                GapKind::DevicesFail.explained(format!("no other host can fence it: device {device}: {reason}")),
+            );
         }
         match power_loss_risk {
-            Some(risk) => untested(&format!(", and {BMC_ALONE}; first run on another host")).or(Some(risk)),
-            None => untested("; to test them, run on another host"),
+            Some(risk) => {
+                let kind = GapKind::PowerLoss { is_untested: record.is_untested() };
+                untested(kind, &format!(", and {BMC_ALONE}; first run on another host")).or(Some(kind.explained(risk)))
+            }
+            None => untested(GapKind::Untested, "; to test them, run on another host"),
         }
     }
 
