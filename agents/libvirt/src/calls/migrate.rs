@@ -41,7 +41,7 @@ pub(super) struct Target<'a> {
     pub(super) tls_name: Option<&'a str>,
     /// The snapshot metadata that the cluster has.
     pub(super) snapshots: Option<&'a LocalStateItem>,
-    /// The migration address and the bandwidth settings. `None` if the daemon is too old to send them.
+    /// The migration address and the bandwidth settings.
     pub(super) route: Option<&'a Route>,
 }
 

@@ -9,7 +9,7 @@ use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Method, UnprovenFencing};
 use belay_proto::{FeatureGate, NodeId};
 
-fn setting(context: &Context, config: &Cluster) -> UnprovenFencing {
+pub(in crate::state) fn setting(context: &Context, config: &Cluster) -> UnprovenFencing {
     let refuses = context.has(FeatureGate::UnprovenAgentsAreRefused);
     config.fence_daemon.unproven_fencing.unwrap_or(if refuses {
         UnprovenFencing::Refuse
