@@ -3,10 +3,10 @@
 //! The connection is closed if the client stalls in the middle of a message, sends something that is not a call, or
 //! does not read its replies.
 
-use super::EventFeed;
 use super::frame::{CHUNK_BYTES, Frames, TooLong};
 use super::message::{Call, CallError, error, reply};
 use super::methods::{Answer, Backend, answer};
+use super::query::EventFeed;
 use super::settings::Settings;
 use super::slots::Slot;
 use belay_proto::control::{EventsParameters, EventsReply, Rights, SubmitParameters};

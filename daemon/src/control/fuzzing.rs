@@ -1,11 +1,12 @@
 //! The entry point for fuzzing: runs the real server between a client that sends arbitrary bytes and a stub of the main
 //! loop.
 
+use super::Settings;
 use super::connection::serve_client;
 use super::methods::Backend;
 use super::peer::Peer;
+use super::query::ControlQuery;
 use super::slots::Slots;
-use super::{ControlQuery, Settings};
 use belay_proto::agent::{DomainDefinition, Objections};
 use belay_proto::control::{Phase, Status, Verdict};
 use belay_proto::{Code, Index, NodeId, Term, Timestamp};

@@ -3,9 +3,10 @@
 //! The main loop also recovers VMs, so users other than operators get only a small share of its time. Their calls are
 //! rate-limited together, they share a cached status, and their other queries run one at a time.
 
+use super::files::HostFiles;
 use super::message::{Call, CallError, ServiceError, reply};
 use super::peer::Peer;
-use super::{Busy, ControlQuery, EventFeed, HostFiles};
+use super::query::{Busy, ControlQuery, EventFeed};
 use belay_engine::state::State;
 use belay_proto::control::{
     BackupParameters, ChecksParameters, ControlError, DefinitionParameters, DomainParameters, EventsParameters,

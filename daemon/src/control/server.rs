@@ -1,11 +1,11 @@
 //! Accepts clients and starts a task for each.
 
-use super::ControlQuery;
 use super::connection::{CloseReason, serve_client};
 use super::listener::ControlListener;
 use super::message::{CallError, error};
 use super::methods::Backend;
 use super::peer::{Peer, group_id};
+use super::query::ControlQuery;
 use super::settings::Settings;
 use super::slots::Slots;
 use belay_system::lock;

@@ -2,7 +2,7 @@
 //!
 //! Belay restarts only a hung libvirt, because an administrator who has stopped it has a reason.
 
-use super::{SharedReport, spawn};
+use super::sensor::{SharedReport, spawn};
 use belay_proto::health::{InactiveState, InactiveUnit};
 use belay_system::program::Program;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

@@ -1,6 +1,6 @@
 //! Monitors memory: pressure stall information (PSI), OOM kills, and the ECC errors that EDAC counts.
 
-use super::{SharedReport, set_if_changed, spawn};
+use super::sensor::{SharedReport, set_if_changed, spawn};
 use belay_proto::health::{Level, Source};
 use std::collections::VecDeque;
 use std::fs;

@@ -10,6 +10,7 @@ mod libvirt_unit;
 mod memory;
 mod network;
 mod programs;
+mod sensor;
 pub(crate) mod served_storage;
 mod units;
 
@@ -17,8 +18,9 @@ use crate::settings::Settings;
 use belay_proto::NodeId;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::EntryPayload;
-use belay_proto::health::{Carrier, HealthReport, Level, NetworksByDomain, Source, Symptom, Watchlist};
+use belay_proto::health::{Carrier, HealthReport, NetworksByDomain, Watchlist};
 use belay_proto::nfs::NfsClient;
+use sensor::{SharedReport, set_if_changed, spawn};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -160,46 +162,10 @@ fn has_machine_to_itself(settings: &Settings) -> bool {
         && matches!(settings.hypervisor.split('?').next(), Some("qemu:///system" | "qemu+unix:///system"))
 }
 
-/// The shared report, in which each sensor updates its own part.
-#[derive(Clone, Default)]
-struct SharedReport(watch::Sender<HealthReport>);
-
-impl SharedReport {
-    fn set<T: PartialEq>(&self, piece: fn(&mut HealthReport) -> &mut T, value: T) {
-        self.0.send_if_modified(|report| set_if_changed(piece(report), value));
-    }
-
-    /// Sets or clears the symptom from one source, but keeps the old text while the level stays the same.
-    ///
-    /// Each change becomes a log entry, so a text with a temperature in it would otherwise cause one every minute.
-    fn symptom(&self, source: Source, found: Option<(Level, String)>) {
-        self.0.send_if_modified(|HealthReport { symptoms, .. }| {
-            let before = symptoms.iter().find(|symptom| symptom.source == source).map(|symptom| symptom.level);
-            if before == found.as_ref().map(|found| found.0) {
-                return false;
-            }
-            symptoms.retain(|symptom| symptom.source != source);
-            symptoms.extend(found.map(|(level, text)| Symptom { source, level, text }));
-            symptoms.sort();
-            true
-        });
-    }
-}
-
-/// Stores the value, and returns whether it differs from the old one.
-fn set_if_changed<T: PartialEq>(place: &mut T, value: T) -> bool {
-    std::mem::replace(place, value) != *place
-}
-
-fn spawn(subject: &str, work: impl FnOnce() + Send + 'static) {
-    if let Err(error) = std::thread::Builder::new().name(subject.to_owned()).spawn(work) {
-        tracing::error!("cannot watch this host's {subject}: {error}; restart belayd");
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use belay_proto::health::{Level, Source};
     use clap::Parser;
 
     #[test]

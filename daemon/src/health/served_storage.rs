@@ -10,7 +10,8 @@
 //! Only an explicit objection holds fencing back for long. A hook that hangs or crashes on a broken host keeps that
 //! host's VMs down for no longer than its timeout.
 
-use super::{SharedReport, programs, spawn};
+use super::programs;
+use super::sensor::{SharedReport, spawn};
 use belay_system::program::{Finished, Hook, HookError, Naming, list_hooks};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};

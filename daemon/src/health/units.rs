@@ -3,7 +3,7 @@
 //! A D-Bus signal only triggers a new query. The state itself comes from `systemctl`, which also works without D-Bus,
 //! so the module can fall back to polling.
 
-use super::{SharedReport, spawn};
+use super::sensor::{SharedReport, spawn};
 use belay_system::bus;
 use belay_system::program::Program;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 //!
 //! Only a fencing runs them again, so the finding stays until the administrator removes the record.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::control::DEFAULT_SOCKET;
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! Such a bridge blocks its uplink again after each loss of carrier. An interruption of a moment then lasts longer than
 //! corosync's token timeout, and the host is fenced. The libvirt agent checks the bridges of the VMs.
 
-use super::Host;
+use super::examined::Host;
 use belay_config::corosync;
 use belay_proto::check::{Finding, FindingKind};
 use belay_system::bridge::{DEVICES, SlowBridge};

@@ -1,6 +1,6 @@
 //! Checks that the clock is synchronised, because the logs of different hosts cannot be compared otherwise.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::repair::Repair;
 

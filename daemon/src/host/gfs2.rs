@@ -1,6 +1,6 @@
 //! Checks that the lock manager (DLM) waits for Belay's fencing, if a GFS2 volume is mounted.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_system::mounts::Mounts;
 use std::fs;

@@ -1,12 +1,11 @@
 //! Checks corosync's links to the other hosts. While one of two links works, the cluster keeps running, and nothing
 //! else shows that the other is broken.
 
-use super::{Host, confirm_after_delay};
+use super::examined::{Host, confirm_after_delay};
 use belay_config::corosync;
 use belay_proto::agent::OtherHost;
 use belay_proto::check::{Finding, FindingKind};
-use belay_system::in_parallel;
-use belay_system::{addresses_in_time, large_packets_lost};
+use belay_system::{addresses_in_time, in_parallel, large_packets_lost};
 
 pub(super) fn broken(host: &Host) -> Vec<Finding> {
     confirm_after_delay(|| {

@@ -7,6 +7,7 @@ mod after_fencing;
 mod bridges;
 mod clock;
 mod drop_ins;
+mod examined;
 mod gfs2;
 mod links;
 mod names;
@@ -23,15 +24,12 @@ mod watchdog_driver;
 
 pub(crate) use after_fencing::FENCED_FAILURES;
 use belay_config::model::{Cluster, WatchdogUse};
-use belay_proto::Span;
 use belay_proto::agent::{Answer, Fault, OtherHost};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_system::lock;
-use belay_system::program::{Cause, Program};
-use std::collections::BTreeSet;
+use examined::{Host, PROGRAM_LIMIT, Settings};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
@@ -56,47 +54,6 @@ const CHECKS: &[Check] = &[
     ("its watchdog", watchdog::findings),
     ("its watchdog driver", watchdog_driver::findings),
 ];
-
-/// The timeout of one program, within the 20 s that a whole check has.
-const PROGRAM_LIMIT: Duration = Duration::from_secs(8);
-const CONFIRM_AFTER: Duration = Duration::from_secs(6);
-
-/// What the checks need from the configuration.
-#[derive(Clone, Copy, Debug, Default)]
-struct Settings {
-    shutdown_timeout: Span,
-    /// Whether the daemon itself has the watchdog's driver loaded if the device is missing.
-    loads_watchdog_driver: bool,
-}
-
-/// What the checks know of this host.
-#[derive(Default)]
-struct Host {
-    /// The other hosts that are online.
-    others: Vec<OtherHost>,
-    /// Whether the cluster relies on its watchdog.
-    watchdog: bool,
-    settings: Settings,
-    /// The path of the libvirt agent. Belay's other helper programs are in the same directory.
-    agent: PathBuf,
-    /// The programs that have timed out.
-    timed_out: Mutex<BTreeSet<&'static str>>,
-}
-
-impl Host {
-    /// Runs a program and returns its output, or `None` if it is missing, fails or times out.
-    fn output(&self, command: &[&'static str]) -> Option<String> {
-        self.output_within(command, PROGRAM_LIMIT)
-    }
-
-    fn output_within(&self, command: &[&'static str], limit: Duration) -> Option<String> {
-        let ended = Program::of_words(command, limit).run();
-        if ended.as_ref().is_err_and(|error| matches!(error.cause, Cause::TimedOut(_))) {
-            lock(&self.timed_out).extend(command.first());
-        }
-        ended.ok().filter(|ended| ended.status.success()).map(|ended| ended.stdout)
-    }
-}
 
 /// Runs the checks.
 #[derive(Clone, Debug)]
@@ -177,14 +134,4 @@ impl HostChecks {
         found.extend(texts.map(|text| Finding::new(FindingKind::NotChecked, text)));
         found
     }
-}
-
-/// Runs a check, and repeats it after a delay if it finds anything. On a booting host, the links and the quorum device
-/// need some seconds to come up.
-fn confirm_after_delay(check: impl Fn() -> Vec<Finding>) -> Vec<Finding> {
-    if check().is_empty() {
-        return Vec::new();
-    }
-    thread::sleep(CONFIRM_AFTER);
-    check()
 }

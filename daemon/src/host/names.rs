@@ -1,9 +1,8 @@
 //! Checks that the name of each other host resolves here, and not to an address of this host.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
-use belay_system::in_parallel;
-use belay_system::reachable_in_time;
+use belay_system::{in_parallel, reachable_in_time};
 
 pub(super) fn findings(host: &Host) -> Vec<Finding> {
     in_parallel(&host.others, |other| {

@@ -2,7 +2,7 @@
 //!
 //! Belay moves the VMs away before a host shuts down, but a suspended host looks dead to the others, and gets fenced.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::repair::Repair;
 

@@ -1,7 +1,7 @@
 //! Finds hooks and health checks that are skipped because of their name or mode, or that cannot run. Otherwise nobody
 //! would notice until they are needed.
 
-use super::{Host, PROGRAM_LIMIT};
+use super::examined::{Host, PROGRAM_LIMIT};
 use crate::health::served_storage;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;

@@ -1,7 +1,7 @@
 //! Checks that the quorum device votes for this host. While both hosts are up, nothing else shows that its vote is
 //! missing. Also checks that no other device is in the way of the witness's vote.
 
-use super::{Host, confirm_after_delay};
+use super::examined::{Host, confirm_after_delay};
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::check::{Finding, FindingKind};
 

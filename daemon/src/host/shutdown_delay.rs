@@ -3,8 +3,9 @@
 //! When logind's limit expires, systemd stops other units while the VMs are still leaving, for example a storage daemon
 //! that their disks depend on. Belay's package raises the limit, but any drop-in with a later name overrides that.
 
+use super::drop_ins;
+use super::examined::Host;
 use super::power_button::LOGIND;
-use super::{Host, drop_ins};
 use belay_proto::Span;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;

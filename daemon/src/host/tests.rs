@@ -1,6 +1,7 @@
 use super::*;
 use belay_proto::agent::FaultKind;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::thread;
 
 const LONG: Duration = Duration::from_secs(600);
 

@@ -3,7 +3,7 @@
 //! It restarts services after an update of their libraries, and by default spares libvirt but not corosync. If hosts
 //! update at the same time, the cluster then loses quorum for some seconds, during which no VM is recovered.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::repair::Repair;
 use std::fs;

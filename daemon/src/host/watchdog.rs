@@ -3,7 +3,7 @@
 //! `belayd` logs a warning if it cannot use the device, but an administrator may not read that until a failover has
 //! failed.
 
-use super::Host;
+use super::examined::Host;
 use belay_proto::check::{Finding, FindingKind};
 use belay_system::UnfitWatchdog;
 use std::collections::BTreeSet;

@@ -3,8 +3,9 @@
 //! Both udev and `modules-load.d` obey the blacklist, but `modprobe NAME` does not. So a driver that was loaded by hand
 //! works until the next boot. Belay's unit `belay-watchdog-driver` ignores the blacklist too.
 
+use super::drop_ins;
+use super::examined::Host;
 use super::watchdog::FIX;
-use super::{Host, drop_ins};
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::clean;
 use std::fs;

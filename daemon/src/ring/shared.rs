@@ -1,10 +1,9 @@
 //! The state that the main loop shares with the ring's thread: the outgoing messages, and whether the ring is up and
 //! quorate.
 
-use crate::ring::RingError;
+use super::event::RingError;
 use belay_proto::ring::RingId;
-use belay_system::Waker;
-use belay_system::lock;
+use belay_system::{Waker, lock};
 use nix::poll::{PollFd, PollTimeout, poll};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -3,8 +3,8 @@
 //! Both the corosync ring and the local ring poll descriptors and make blocking calls, which an async task must not do.
 //! This module has what they share: the queues, and reconnection with exponential backoff.
 
+use super::event::{QuorumProbe, RingError, RingEvent};
 use super::shared::{RingShared, wait_for};
-use super::{QuorumProbe, RingError, RingEvent};
 use belay_proto::ring::RingId;
 use nix::poll::{PollFd, PollFlags};
 use std::io;

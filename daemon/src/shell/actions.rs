@@ -1,13 +1,14 @@
 //! Carries out the actions that the node returns from each step.
 
+use super::clock::now;
+use super::journal;
+use super::state::Shell;
 use super::writes::Content;
-use super::{Shell, journal};
 use crate::ring::RingError;
 use crate::store::{Record, SnapshotSource};
 use belay_engine::node::{Action, PersistRecord};
 use belay_engine::work::Assignments;
 use belay_proto::ring::RingMessage;
-
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -56,7 +57,7 @@ impl Shell {
                     self.recorder.publish(events);
                 }
                 Action::WakeAt(mono_ms) => {
-                    let in_ms = mono_ms.saturating_sub(super::now().mono_ms);
+                    let in_ms = mono_ms.saturating_sub(now().mono_ms);
                     self.wake = Instant::now() + Duration::from_millis(in_ms);
                 }
                 Action::SaveConfig { version, text, replace_file } => self.archive_config(version, text, replace_file),
@@ -92,7 +93,7 @@ impl Shell {
         // `after_fencing` must not take an old fencing for a recent one, so use the later of two clocks. Cluster time
         // lags while a stalled daemon catches up, and this host's wall clock may be slow.
         let state = self.node.state();
-        self.after_fencing.assign(assignments, state.time().max(state.time_at(super::now().wall)));
+        self.after_fencing.assign(assignments, state.time().max(state.time_at(now().wall)));
         self.hand_out_services();
     }
 

@@ -6,19 +6,19 @@
 //!
 //! All writes happen on blocking threads, because the disk may hang.
 
-use super::{Shell, boot, corosync_conf};
+use super::stamp::Stamp;
+use super::state::Shell;
+use super::{boot, corosync_conf};
 use crate::control::HostFiles;
 use belay_config::edit::{self, Edit};
 use belay_engine::node::Event;
 use belay_proto::control::{KEPT_CONFIGURATIONS, ReloadReply};
 use belay_system::file::Access;
-use belay_system::lock;
-use belay_system::{rename_to_backup, replace_text};
-use std::fs;
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use belay_system::{lock, rename_to_backup, replace_text};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::{Mutex, TryLockError};
+use std::{fs, io};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
@@ -50,20 +50,9 @@ impl Written {
         match Stamp::of(path) {
             Some(stamp) if self.stamp == Some(stamp) => false,
             // The main loop calls this, and must not read an arbitrarily large file.
-            Some(Stamp(_, bytes, ..)) if bytes > belay_config::MAX_BYTES as u64 => true,
+            Some(stamp) if stamp.bytes() > belay_config::MAX_BYTES as u64 => true,
             _ => read(path) != known,
         }
-    }
-}
-
-/// A file's inode, size and modification time, which reveal a change without reading the file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Stamp(u64, u64, i64, i64);
-
-impl Stamp {
-    pub(super) fn of(path: &Path) -> Option<Self> {
-        let data = fs::metadata(path).ok()?;
-        Some(Self(data.ino(), data.len(), data.mtime(), data.mtime_nsec()))
     }
 }
 
@@ -259,7 +248,7 @@ fn replace(
 mod tests {
     use super::*;
     use std::fs::Permissions;
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     #[test]
     fn a_replaced_file_keeps_its_mode_and_an_edited_text_is_not_lost() {

@@ -7,22 +7,20 @@
 //! A hand-written file is left alone until the administrator asks to replace it. Each new text is validated before it
 //! is written, because with a wrong one corosync would not start, or the host would be isolated after its next boot.
 
-use super::Shell;
-use super::config_file::Stamp;
+use super::stamp::Stamp;
+use super::state::{CorosyncConf, Shell};
 use crate::settings::RingKind;
 use belay_config::{Validated, corosync};
 use belay_engine::node::Event;
 use belay_engine::work::CorosyncWork;
 use belay_proto::entry::EntryPayload;
 use belay_proto::{CorosyncFile, FeatureGate, NodeId, hash};
-use belay_system::lock;
 use belay_system::program::{Finished, Program};
-use belay_system::{Scratch, addresses, is_own, link_backup, migration_keys, replace_text};
-use std::fs;
-use std::io;
+use belay_system::{Scratch, addresses, is_own, link_backup, lock, migration_keys, replace_text};
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 use tokio::task::spawn_blocking;
 
 pub(super) const FILE: &str = "/etc/corosync/corosync.conf";
@@ -42,14 +40,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// When the work that ran last was ordered. Threads get this lock in any order, so one with older work must skip it, or
 /// it would put an outdated file back.
 static LAST_ORDERED: Mutex<Option<Instant>> = Mutex::new(None);
-
-/// The last work from the cluster, when it was begun, and the stamps of the watched files at that time.
-#[derive(Default)]
-pub(super) struct CorosyncConf {
-    work: CorosyncWork,
-    seen: [Option<Stamp>; 5],
-    since: Option<Instant>,
-}
 
 fn stamps() -> [Option<Stamp>; 5] {
     [FILE, KEY, migration_keys::FOLDER, migration_keys::PREFERRED, migration_keys::QEMU_CONF]

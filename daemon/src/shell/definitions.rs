@@ -2,22 +2,16 @@
 //!
 //! This allows a VM that was removed from the cluster to be defined in libvirt again.
 
-use super::Shell;
 use super::config_file::archive;
+use super::state::{Definition, Shell};
 use belay_proto::control::{KEPT_DEFINITIONS, folder_of_vm};
 use belay_proto::text::clean;
-use belay_proto::{DefinitionText, ServiceName};
 use belay_system::lock;
 use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::task::spawn_blocking;
-
-type Definition = (ServiceName, u64, DefinitionText);
-
-/// The definitions whose write has failed and is to be retried.
-pub(super) type FailedWrites = Arc<Mutex<VecDeque<Definition>>>;
 
 impl Shell {
     /// Writes the definitions on a single thread, because after a start there is one for every VM.
@@ -67,6 +61,7 @@ fn retry(folder: &Path, unsaved: &mut VecDeque<Definition>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use belay_proto::ServiceName;
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 

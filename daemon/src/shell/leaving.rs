@@ -16,14 +16,15 @@
 //! After a shutdown that logind announced, the daemon waits for systemd's SIGTERM. If it exited earlier, systemd would
 //! restart it, and it would rejoin the cluster on a host that is about to go down.
 
+use super::clock::now;
 use super::logind::Announcement;
-use super::{Shell, systemd, terminals};
+use super::state::{Leaving, Shell, Stage};
+use super::{systemd, terminals};
 use crate::settings::OnStop;
 use belay_config::model::Policy;
 use belay_engine::node::Event;
 use belay_proto::control::Status;
 use belay_proto::entry::Departure;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -42,35 +43,6 @@ const CONTINUES_WITHIN: Duration = Duration::from_secs(10);
 /// The usual cause is libvirtd, which delays a shutdown while any VM is running, but does nothing to stop the VM.
 const OTHERS_DELAY: &str = "Belay does not delay the shutdown of this host any more, but something else does, such as \
                             a VM that is still running; to find it, run: virsh list; systemd-inhibit --list";
-
-/// The progress of a daemon that is leaving the cluster.
-pub(super) struct Leaving {
-    how: Departure,
-    stage: Stage,
-    /// When the current stage times out.
-    pub(super) deadline: Instant,
-    /// The part of the deadline that is due to the progress of migrations.
-    extension: Duration,
-    /// The inhibitor lock. logind delays the shutdown while it is open.
-    inhibitor: Option<OwnedFd>,
-    /// The daemon has received a termination signal, so systemd is waiting for it to exit.
-    was_signalled: bool,
-    next_report: (Instant, Duration),
-    /// Becomes true once the guests that stay on a host that shuts down have ended.
-    last_guests: Option<watch::Receiver<bool>>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// The node is waiting for its VMs to migrate or stop.
-    Waits,
-    /// The node has nothing left to wait for, and is still in the ring.
-    Ready,
-    /// The daemon has left the ring, and is waiting for SIGTERM.
-    Out,
-    /// The timeout has expired before the node was ready, and the shutdown continues anyway.
-    Overdue,
-}
 
 impl Shell {
     /// Handles a termination signal. What happens to the VMs depends on whether the whole host is shutting down, so
@@ -187,7 +159,7 @@ impl Shell {
             self.ended = true;
             return;
         }
-        let left = self.node.status(super::now());
+        let left = self.node.status(now());
         let extension = Duration::from(self.node.state().shutdown_extension(left.node));
         if extension > leaving.extension {
             leaving.deadline += extension.saturating_sub(std::mem::replace(&mut leaving.extension, extension));

@@ -3,7 +3,7 @@
 //! It needs quorum and a main loop that is not stalled. After the whole process was frozen, an executor may run before
 //! the node has noticed the gap, and would otherwise act on a stale work list.
 
-use super::now;
+use super::clock::now;
 use belay_engine::node::HUNG_AFTER_MS;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -14,7 +14,7 @@ mod actions;
 mod after_fencing;
 pub mod allocator;
 mod boot;
-mod clock;
+pub(crate) mod clock;
 mod config_file;
 mod corosync_conf;
 mod definitions;
@@ -26,6 +26,8 @@ mod may_act;
 mod recorder;
 mod requests;
 mod reset;
+mod stamp;
+mod state;
 mod systemd;
 mod terminals;
 mod this_host;
@@ -40,37 +42,34 @@ use crate::executor::vm::{VmExecutor, VmSettings};
 use crate::health::{SensorUpdate, Sensors};
 use crate::hook::HookFiles;
 use crate::redundancy::Redundancy;
+use crate::ring::RingEvent;
 use crate::ring::corosync::{self, TokenMeter};
-use crate::ring::{Ring, RingEvent};
 use crate::settings::{RingKind, Settings};
 use crate::store::{self, Health, StoreHandle};
 use crate::watchdog::Watchdog;
 use after_fencing::{AfterFencing, Programs};
 use anyhow::{Result, bail};
-use belay_engine::node::{Event, Node, PersistRecord};
-use belay_proto::control::Verdict;
+use belay_engine::node::{Event, Node};
 use belay_proto::entry::EntryPayload;
 use belay_proto::ring::RingMessage;
 use belay_proto::witness::service as witness;
-use belay_proto::{ClusterRequest, Protocol, Request, RequestId};
+use belay_proto::{ClusterRequest, Request};
 pub use boot::BadConfiguration;
-pub(crate) use clock::now;
-use config_file::Stamp;
-use corosync_conf::CorosyncConf;
+use clock::now;
 use hook_updater::{HOOKED, HookUpdater};
-use leaving::Leaving;
 use logind::Announcement;
 use may_act::MayAct;
 use recorder::Recorder;
+use stamp::Stamp;
+use state::{CorosyncConf, Shell};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
-
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use writes::Writes;
 
@@ -80,56 +79,10 @@ const QUEUE: usize = 1024;
 /// For up to this long, the main loop keeps taking queued events from the ring, so that their entries share one write.
 const GATHER_FOR: Duration = Duration::from_millis(5);
 
-struct Shell {
-    settings: Settings,
-    node: Node,
-    ring: Ring,
-    store: Arc<StoreHandle>,
-    /// The oldest protocol that a replay of the store may need, which is that of the stored snapshot.
-    snapshot_protocol: Protocol,
-    recorder: Recorder,
-    /// The stamp of `cluster.conf` when it was last checked for edits.
-    seen_file: Option<Stamp>,
-    unsaved_definitions: definitions::FailedWrites,
-    corosync: CorosyncConf,
-    vms: VmExecutor,
-    resource_groups: ResourceExecutor,
-    /// `None` if the hypervisor has no hooks.
-    hook: Option<HookUpdater>,
-    fencing: FenceExecutor,
-    after_fencing: AfterFencing,
-    watchdog: Watchdog,
-    witness: mpsc::UnboundedSender<witness::Order>,
-    sensors: Sensors,
-    delays: DelayMeter,
-    redundancy: Option<Redundancy>,
-    /// Executors check this right before they start, migrate or fence.
-    may_act: Arc<MayAct>,
-    /// The clients that wait for the verdict on a request.
-    waiting: BTreeMap<RequestId, Vec<oneshot::Sender<Verdict>>>,
-    /// Returns a request such as `belay ack-fence` to the main loop once its host has been pinged.
-    pinged: mpsc::UnboundedSender<requests::Pinged>,
-    /// Sets or clears the mark that the store is incomplete.
-    marks: mpsc::UnboundedSender<bool>,
-    /// Lets background tasks send any event to the node.
-    node_events: mpsc::UnboundedSender<Event>,
-    systemd: systemd::Systemd,
-    wake: Instant,
-    /// The entries that this turn of the main loop has applied, and not yet handed to the store.
-    unwritten: Vec<PersistRecord>,
-    writes: Writes,
-    leaving: Option<Leaving>,
-    /// The host began to shut down before this daemon started.
-    has_missed_shutdown: bool,
-    /// Receives a termination signal's name, with systemd's answer to whether the whole host is shutting down.
-    end: mpsc::UnboundedSender<(&'static str, bool)>,
-    ended: bool,
-}
-
 struct EventSources {
     reports: mpsc::UnboundedReceiver<EntryPayload>,
     queries: mpsc::Receiver<ControlQuery>,
-    pinged: mpsc::UnboundedReceiver<requests::Pinged>,
+    pinged: mpsc::UnboundedReceiver<state::Pinged>,
     persisted: mpsc::UnboundedReceiver<Event>,
     health: watch::Receiver<Health>,
     announcements: mpsc::UnboundedReceiver<Announcement>,
@@ -464,7 +417,7 @@ impl Shell {
             }
             ControlQuery::Events { parameters, answer } => self.recorder.feed(&parameters, answer),
             ControlQuery::Submit { parameters, by, answer } => {
-                self.receive(requests::Submission { parameters, by, answer })
+                self.receive(state::Submission { parameters, by, answer })
             }
         }
     }

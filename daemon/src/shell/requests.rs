@@ -7,30 +7,16 @@
 //! The daemon sends the ping instead of the command, so that every Varlink client gets the check and none needs
 //! `CAP_NET_RAW`.
 
-use super::Shell;
+use super::state::{Pinged, Shell, Submission};
 use crate::executor::fence::first_echo;
 use crate::settings::RingKind;
 use belay_engine::node::Event;
-use belay_proto::control::{SubmitParameters, Verdict};
-use belay_proto::{ClusterRequest, Code, NodeId, Request};
+use belay_proto::control::Verdict;
+use belay_proto::{ClusterRequest, Code, Request};
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// How long the host must stay silent. This leaves time to resolve its name and to repeat a lost ARP request.
 const PING_FOR: Duration = Duration::from_secs(2);
-
-/// A request, and the client that waits for its verdict.
-pub(super) struct Submission {
-    pub(super) parameters: SubmitParameters,
-    pub(super) by: String,
-    pub(super) answer: oneshot::Sender<Verdict>,
-}
-
-/// A request whose hosts have been pinged. `echo` has the first host that answered, and where it did.
-pub(super) struct Pinged {
-    submission: Submission,
-    echo: Option<(NodeId, String)>,
-}
 
 impl Shell {
     pub(super) fn receive(&mut self, submission: Submission) {

@@ -3,7 +3,9 @@
 //! It computes the watchdog timeout that the ring needs, warns before the watchdog resets this host, and reports the
 //! reason after the reboot. It also asks systemd to restart libvirt, reboot the host or start a rolling update.
 
-use super::{Shell, systemd, terminals};
+use super::clock::now;
+use super::state::Shell;
+use super::{systemd, terminals};
 use crate::settings::RingKind;
 use crate::watchdog::{RequiredTimeout, failed_reset, reset_reason};
 use belay_config::model::WatchdogUse;
@@ -140,7 +142,7 @@ impl Shell {
     /// Warns that the watchdog is about to reset this host for lack of a lease, and saves the reason for the next boot.
     pub(super) fn reset_is_near(&mut self) {
         let Some((unfed, left)) = self.watchdog.warn() else { return };
-        let since = self.node.unacknowledged_for(super::now()).unwrap_or(unfed);
+        let since = self.node.unacknowledged_for(now()).unwrap_or(unfed);
         let reason = format!("no majority of the cluster has acknowledged its heartbeats for {since}");
         let text =
             format!("the watchdog resets this host in {left}, unless the host rejoins the cluster by then: {reason}");

@@ -4,9 +4,10 @@
 //! transaction. After a kill, a power cut or a full disk, the store is therefore either entirely old or entirely
 //! converted.
 
+use super::error::{self, StoreError};
 use super::row::checksum;
-use super::schema::{SCHEMA_VERSION, UPGRADE};
-use super::{StoreError, history, load, open};
+use super::schema::{self, SCHEMA_VERSION, UPGRADE};
+use super::{history, load, open};
 use belay_engine::state::State;
 use belay_upgrade::{ConversionError, from_first_format};
 use rusqlite::{Connection, params};
@@ -29,10 +30,10 @@ const HAS_NEW_COLUMN: &str = "SELECT count(*) FROM pragma_table_info('events') W
 
 /// Converts the store if it is in an old format. `config` is the text of `cluster.conf`, if that is valid.
 pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> Result<(), StoreError> {
-    let failed = |error| load::unreadable(file, &error);
+    let failed = |error| error::unreadable(file, &error);
     let is_true = |query| conn.query_row(query, [], |row| row.get::<_, bool>(0)).map_err(failed);
     let state = is_true(IS_FIRST_FORMAT)?.then(|| old_state(conn, file, config)).transpose()?;
-    if state.is_none() && open::layout(conn).map_err(failed)? == SCHEMA_VERSION {
+    if state.is_none() && schema::layout(conn).map_err(failed)? == SCHEMA_VERSION {
         return Ok(());
     }
     let kept = save_copy(conn, file)?;

@@ -140,3 +140,11 @@ impl StoreError {
         }
     }
 }
+
+/// Classifies a read error. A missing table or a column of the wrong type is treated as damage.
+pub(super) fn unreadable(file: &Path, error: &rusqlite::Error) -> StoreError {
+    match StoreError::from_sqlite(file, error) {
+        StoreError::Refused { file, detail } => StoreError::Damaged { file, detail },
+        other => other,
+    }
+}

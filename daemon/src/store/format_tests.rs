@@ -5,6 +5,7 @@ use super::tests::{bytes, tamper};
 use super::*;
 use belay_proto::entry::{Entry, EntryPayload, Member, View};
 use belay_proto::{Incarnation, NodeId, Protocol, Software, Timestamp};
+use rusqlite::Connection;
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
 use std::fs;

@@ -7,18 +7,18 @@
 //! is confirmed only once it is on disk. Queries of the history use another thread ([`super::reader`]).
 
 use super::error::StoreError;
+use super::file::{SnapshotSource, Store};
 use super::reader::{self, QuerySlot, Reader};
-use super::{Record, SnapshotSource, Store};
+use super::row::Record;
+use super::thread::StoreThread;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
 use std::collections::VecDeque;
-use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::task::{Context, Poll};
-use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 
@@ -154,35 +154,6 @@ impl StoreHandle {
             let _ = commands.send(Command { write, done });
         }
         Pending(pending)
-    }
-}
-
-/// A thread and its queue. Dropping this closes the queue, and waits until the thread has drained it.
-#[derive(Debug)]
-pub(super) struct StoreThread<Q> {
-    queue: Option<Q>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl<Q> StoreThread<Q> {
-    pub(super) fn spawn(
-        name: &str,
-        file: &Path,
-        queue: Q,
-        work: impl FnOnce() + Send + 'static,
-    ) -> Result<Self, StoreError> {
-        let failed = |e| StoreError::Refused { file: file.to_owned(), detail: format!("cannot start a thread: {e}") };
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(work).map_err(failed)?;
-        Ok(Self { queue: Some(queue), thread: Some(thread) })
-    }
-}
-
-impl<Q> Drop for StoreThread<Q> {
-    fn drop(&mut self) {
-        self.queue = None;
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Loads and verifies the store when the daemon starts, and maintains the table `meta`.
 
-use super::error::StoreError;
+use super::error::{StoreError, unreadable};
+use super::file::Store;
 use super::row::{ENTRY_COLUMNS, RawEntry, Record, SnapshotRow, checksum, number};
-use super::{Store, newer};
+use super::schema::meta;
+use super::version;
 use belay_proto::{Incarnation, Index, NodeId, Software, Term};
 use rusqlite::{Connection, OptionalExtension, Transaction};
 use std::fmt;
@@ -107,7 +109,7 @@ impl Store {
         let next = u64::try_from(now).unwrap_or(u64::MAX).max(before.saturating_add(1));
         self.commit(|tx| {
             super::history::add_names(tx)?;
-            put_meta(tx, newer::VERSION, &Software::this_build().version)?;
+            put_meta(tx, version::VERSION, &Software::this_build().version)?;
             put_meta(tx, "incarnation", &next.to_string())
         })?;
         Ok(Incarnation(next))
@@ -120,7 +122,7 @@ pub(super) fn load(conn: &Connection, file: &Path) -> Result<Loaded, StoreError>
     // Check for a newer protocol before parsing. Otherwise an entry that this build does not know would look like
     // damage, and a valid store would be set aside.
     for json in snapshot.iter().map(|row| &row.json).chain(rows.iter().map(|row| &row.text)) {
-        newer::check_text(conn, file, json)?;
+        version::check_text(conn, file, json)?;
     }
     let parse = |row: &RawEntry| row.parse().map_err(|e| damaged(file, format!("entry {}: {e}", row.index)));
     let entries = rows.iter().map(parse).collect::<Result<_, _>>()?;
@@ -173,12 +175,6 @@ fn read_identity(conn: &Connection, file: &Path) -> Result<Option<Identity>, Sto
     Ok(Some(Identity { cluster, node: NodeId(node) }))
 }
 
-pub(super) fn meta(conn: &Connection, file: &Path, key: &str) -> Result<Option<String>, StoreError> {
-    conn.query_row("SELECT value FROM meta WHERE key = ?", [key], |row| row.get(0))
-        .optional()
-        .map_err(|e| unreadable(file, &e))
-}
-
 fn meta_number(conn: &Connection, file: &Path, key: &str) -> Result<Option<u64>, StoreError> {
     let Some(text) = meta(conn, file, key)? else { return Ok(None) };
     text.parse().map(Some).map_err(|_| damaged(file, format!("{key} is '{text}', which is not a number")))
@@ -196,12 +192,4 @@ fn put_meta(tx: &Transaction<'_>, key: &str, value: &str) -> rusqlite::Result<()
 
 fn damaged(file: &Path, detail: String) -> StoreError {
     StoreError::Damaged { file: file.to_owned(), detail }
-}
-
-/// Classifies a read error. A missing table or a column of the wrong type is treated as damage.
-pub(super) fn unreadable(file: &Path, error: &rusqlite::Error) -> StoreError {
-    match StoreError::from_sqlite(file, error) {
-        StoreError::Refused { file, detail } => StoreError::Damaged { file, detail },
-        other => other,
-    }
 }

@@ -26,6 +26,7 @@
 
 mod convert;
 mod error;
+mod file;
 #[cfg(test)]
 mod format_tests;
 mod growth;
@@ -41,52 +42,30 @@ mod schema;
 mod set_aside;
 #[cfg(test)]
 mod tests;
-
-pub use error::StoreError;
-pub use handle::{Health, Pending, StoreHandle};
-pub use incomplete::marker;
-pub use load::{Identity, Loaded};
-pub use open::FILE_NAME;
-pub use reader::{HistoryReader, QuerySlot};
-pub use row::{Record, SnapshotRow};
+mod thread;
+mod version;
 
 use belay_engine::state::State;
 use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use belay_proto::{Index, Term};
+pub use error::StoreError;
+pub use file::{SnapshotSource, Store};
 use growth::Growth;
+pub use handle::{Health, Pending, StoreHandle};
+pub use incomplete::marker;
+pub use load::{Identity, Loaded};
 use nix::fcntl::Flock;
+pub use open::FILE_NAME;
+pub use reader::{HistoryReader, QuerySlot};
+pub use row::{Record, SnapshotRow};
 use row::{checksum, column, kind, service, unfit};
-use rusqlite::{Connection, Transaction, TransactionBehavior, params};
+use rusqlite::{Transaction, TransactionBehavior, params};
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// How many events the history keeps: a hundred for each of 1,000 services, or about 30 MB.
 pub const HISTORY_LIMIT: u64 = 100_000;
-
-/// Where a snapshot comes from, which determines the entries that it replaces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SnapshotSource {
-    /// This host's own state. It replaces the entries up to its index, and later entries stay.
-    Own,
-    /// A state installed from another member. It replaces all entries, because this host's log may have diverged.
-    Peer,
-}
-
-/// The store, open for writing. Its methods block, so the daemon uses it through [`StoreHandle`].
-#[derive(Debug)]
-pub struct Store {
-    conn: Connection,
-    file: PathBuf,
-    /// The index of the last entry on disk, or of the snapshot if no entry follows it.
-    last: Index,
-    /// Whether the file has the flag that this host has lost its state.
-    lost: bool,
-    history_limit: u64,
-    growth: Growth,
-    /// This must be the last field, so that the connection is closed before the lock is released.
-    lock: Flock<File>,
-}
 
 impl Store {
     /// Opens and loads the store in this directory, creating the directory and the file if they are missing.
@@ -113,7 +92,7 @@ impl Store {
             let state = read(&loaded).map_err(|detail| StoreError::Damaged { file: file.clone(), detail })?;
             // Check the replayed state too: a `View` can activate a newer protocol even though this build can read
             // every entry.
-            newer::check_protocol(&conn, &file, state.protocol())?;
+            version::check_protocol(&conn, &file, state.protocol())?;
             // Only now that the whole file has been read and checked may SQLite checkpoint its log into it.
             open::allow_checkpoint(&conn, &file)?;
             Ok((conn, file, loaded, state))

@@ -4,7 +4,7 @@
 //! program that wrote it can still read it.
 
 use super::error::StoreError;
-use super::schema::{APPLICATION_ID, CREATE, SCHEMA_VERSION};
+use super::schema::{APPLICATION_ID, CREATE, SCHEMA_VERSION, layout};
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, Flock, FlockArg};
 use nix::sys::stat::{UtimensatFlags, utimensat};
@@ -69,7 +69,7 @@ pub(super) fn open(dir: &Path) -> Result<(Connection, PathBuf), StoreError> {
         create_layout(&conn).map_err(failed)?;
         sync_directory(dir)?;
     }
-    super::newer::check_layout(&conn, &file)?;
+    super::version::check_layout(&conn, &file)?;
     check_integrity(&conn, &file)?;
     // With these settings, a commit returns only when its data is on disk (invariant S5 in ARCHITECTURE.md).
     conn.pragma_update(None, "journal_mode", "WAL").map_err(failed)?;
@@ -141,10 +141,6 @@ fn check_header(file: &Path, header: &[u8]) -> Result<(), StoreError> {
         return Err(foreign("it has no layout number"));
     }
     Ok(())
-}
-
-pub(super) fn layout(conn: &Connection) -> rusqlite::Result<u32> {
-    conn.query_row("PRAGMA user_version", [], |row| row.get(0))
 }
 
 /// Creates an empty file that only root can read. SQLite gives its write-ahead log the same mode.

@@ -4,9 +4,8 @@
 //! the store can commit while this connection reads.
 
 use super::error::StoreError;
-use super::handle::StoreThread;
-use super::history;
-use super::open;
+use super::thread::StoreThread;
+use super::{history, open};
 use belay_proto::control::EventsParameters;
 use belay_proto::history::HistoryEvent;
 use rusqlite::Connection;

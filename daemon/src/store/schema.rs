@@ -3,6 +3,10 @@
 //! A restarted daemon continues from `snapshot` and `entries`, and `events` is the history. The views `history` and
 //! `stream` are for administrators who inspect the file with `sqlite3`, and show times as text.
 
+use super::error::{StoreError, unreadable};
+use rusqlite::{Connection, OptionalExtension};
+use std::path::Path;
+
 /// Marks the file as a Belay store (`Blay` in SQLite's application id).
 pub(super) const APPLICATION_ID: u32 = 0x426c_6179;
 
@@ -81,3 +85,13 @@ CREATE VIEW history AS
            cause_idx || '.' || cause_part AS cause, name
     FROM events ORDER BY seq;
 ";
+
+pub(super) fn layout(conn: &Connection) -> rusqlite::Result<u32> {
+    conn.query_row("PRAGMA user_version", [], |row| row.get(0))
+}
+
+pub(super) fn meta(conn: &Connection, file: &Path, key: &str) -> Result<Option<String>, StoreError> {
+    conn.query_row("SELECT value FROM meta WHERE key = ?", [key], |row| row.get(0))
+        .optional()
+        .map_err(|e| unreadable(file, &e))
+}

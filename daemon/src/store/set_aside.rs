@@ -9,13 +9,13 @@
 //! always treated as lost.
 
 use super::error::StoreError;
+use super::file::Store;
 use super::load::Loaded;
-use super::{FILE_NAME, Store, incomplete, newer, open};
+use super::{FILE_NAME, incomplete, newer, open};
 use belay_engine::state::State;
 use belay_proto::Index;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 /// SQLite finds the write-ahead log and its index by the database's name, so the three files must be renamed together.
 const SUFFIXES: [&str; 3] = ["", "-wal", "-shm"];

@@ -3,6 +3,7 @@ use belay_proto::entry::{Entry, EntryPayload};
 use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::{NodeId, ServiceName, Timestamp};
 use proptest::prelude::*;
+use rusqlite::Connection;
 use std::fs;
 use tempfile::TempDir;
 

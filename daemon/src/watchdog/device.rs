@@ -8,8 +8,8 @@
 // The watchdog ioctls have no safe wrappers.
 #![allow(unsafe_code)]
 
-use super::driver::{self, Driver};
-use super::{RequiredTimeout, Times, WatchdogError};
+use super::driver::{self, Driver, WatchdogError};
+use belay_proto::Span;
 use belay_system::UnfitWatchdog;
 use nix::errno::Errno;
 use std::fs::{File, OpenOptions};
@@ -23,6 +23,37 @@ use std::time::Duration;
 const DISABLE: i32 = 1;
 /// `WDIOS_ENABLECARD`.
 const ENABLE: i32 = 2;
+
+/// How long members need after a membership change until they can feed again: they must synchronise their states and
+/// exchange two heartbeats.
+pub(super) const FEEDS_AGAIN_WITHIN: Duration = Duration::from_secs(2);
+
+/// The timeout that the device should have, in whole seconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequiredTimeout {
+    /// The minimum. With a shorter timeout, the loss of one host could reset the healthy ones.
+    pub(super) least: Duration,
+    pub(super) wanted: Duration,
+}
+
+impl RequiredTimeout {
+    /// `settles` is how long the ring takes to detect a lost host and form a new membership. Healthy hosts cannot renew
+    /// their leases during that time, so the timeout must outlast it.
+    ///
+    /// For example, if `settles` is 6.6 s, the minimum is 6.6 s + 2 s, rounded up to 9 s, even if 5 s are configured.
+    pub(crate) fn new(configured: Span, settles: Duration) -> Self {
+        let whole = |time: Span| Duration::from_secs(time.0.div_ceil(1000));
+        let least = whole((settles + FEEDS_AGAIN_WITHIN).into());
+        Self { least, wanted: whole(configured).max(least) }
+    }
+}
+
+/// The earliest and the latest time after a feeding at which the device resets the host.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Times {
+    pub(super) timeout: Duration,
+    pub(super) resets_within: Duration,
+}
 
 /// `struct watchdog_info`.
 #[repr(C)]

@@ -2,9 +2,10 @@
 //!
 //! The facts are from `drivers/watchdog` and `ipmi_watchdog.c` of Linux 6.12.
 
-use super::WatchdogError;
+use belay_proto::Span;
 use belay_system::UnfitWatchdog;
 use nix::errno::Errno;
+use std::io;
 use std::time::Duration;
 
 /// `WDIOF_MAGICCLOSE`.
@@ -15,6 +16,24 @@ const ONLY_ALERTS: u32 = 0x400;
 /// How many seconds above the wanted timeout to search for one that the driver accepts. Older kernels do not expose a
 /// driver's minimum.
 const SEARCH_RANGE_S: i32 = 600;
+
+/// Why the device cannot be armed. Each message continues a sentence that begins with the device's path.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum WatchdogError {
+    #[error(transparent)]
+    Unfit(#[from] UnfitWatchdog),
+    #[error("stops when it is closed, so it may never reset the host: load another driver")]
+    StopsWhenClosed,
+    #[error(
+        "does not support a timeout of {0}, which a healthy host needs to survive the failure of another host: load \
+         another driver, or shorten corosync's token timeout"
+    )]
+    TooShort(Span),
+    #[error("does not work: {0}")]
+    Io(#[from] io::Error),
+    #[error("does not work: {0}")]
+    Call(#[from] nix::Error),
+}
 
 /// A driver's identity and option flags, from `WDIOC_GETSUPPORT`.
 #[derive(Debug)]

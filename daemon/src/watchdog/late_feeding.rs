@@ -18,7 +18,7 @@ pub(super) struct KillTimer(Timer);
 impl KillTimer {
     pub(super) fn new() -> nix::Result<Self> {
         let kill = SigevNotify::SigevSignal { signal: Signal::SIGKILL, si_value: 0 };
-        // This must be the clock of `shell::now`, on which the lease is measured.
+        // This must be the clock of `shell::clock::now`, on which the lease is measured.
         Timer::new(ClockId::CLOCK_BOOTTIME, SigEvent::new(kill)).map(Self)
     }
 
@@ -35,7 +35,7 @@ impl KillTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shell::now;
+    use crate::shell::clock::now;
     use nix::sys::signal::{kill, raise};
     use nix::unistd::Pid;
     use std::os::unix::process::ExitStatusExt;

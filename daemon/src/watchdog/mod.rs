@@ -39,24 +39,20 @@ pub(crate) mod reset_reason;
 mod tests;
 pub(crate) mod trial;
 
-use crate::shell::now;
+use crate::shell::clock::now;
 use belay_proto::{Index, Span};
-use belay_system::UnfitWatchdog;
-use device::Device;
+pub(crate) use device::RequiredTimeout;
+use device::{Device, Times};
+use driver::WatchdogError;
 use holder::Holder;
 use late_feeding::KillTimer;
 use sd_notify::NotifyState;
-use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The name of the descriptor in systemd's file descriptor store.
 const KEPT_AS: &str = "watchdog";
-
-/// How long members need after a membership change until they can feed again: they must synchronise their states and
-/// exchange two heartbeats.
-const FEEDS_AGAIN_WITHIN: Duration = Duration::from_secs(2);
 
 /// The delay before retrying a device that could not be set up.
 const RETRY_MS: u64 = 30_000;
@@ -70,51 +66,6 @@ const ASK_AGAIN_MS: u64 = 1000;
 /// How late a reset may be before the device is considered broken. This is within the margin of at least 0.5 s that the
 /// other hosts add before they restart this host's VMs.
 const LATE_AFTER: Duration = Duration::from_millis(300);
-
-/// Why the device cannot be armed. Each message continues a sentence that begins with the device's path.
-#[derive(Debug, thiserror::Error)]
-enum WatchdogError {
-    #[error(transparent)]
-    Unfit(#[from] UnfitWatchdog),
-    #[error("stops when it is closed, so it may never reset the host: load another driver")]
-    StopsWhenClosed,
-    #[error(
-        "does not support a timeout of {0}, which a healthy host needs to survive the failure of another host: load \
-         another driver, or shorten corosync's token timeout"
-    )]
-    TooShort(Span),
-    #[error("does not work: {0}")]
-    Io(#[from] io::Error),
-    #[error("does not work: {0}")]
-    Call(#[from] nix::Error),
-}
-
-/// The timeout that the device should have, in whole seconds.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RequiredTimeout {
-    /// The minimum. With a shorter timeout, the loss of one host could reset the healthy ones.
-    least: Duration,
-    wanted: Duration,
-}
-
-impl RequiredTimeout {
-    /// `settles` is how long the ring takes to detect a lost host and form a new membership. Healthy hosts cannot renew
-    /// their leases during that time, so the timeout must outlast it.
-    ///
-    /// For example, if `settles` is 6.6 s, the minimum is 6.6 s + 2 s, rounded up to 9 s, even if 5 s are configured.
-    pub(crate) fn new(configured: Span, settles: Duration) -> Self {
-        let whole = |time: Span| Duration::from_secs(time.0.div_ceil(1000));
-        let least = whole((settles + FEEDS_AGAIN_WITHIN).into());
-        Self { least, wanted: whole(configured).max(least) }
-    }
-}
-
-/// The earliest and the latest time after a feeding at which the device resets the host.
-#[derive(Clone, Copy, Debug)]
-struct Times {
-    timeout: Duration,
-    resets_within: Duration,
-}
 
 /// This host's watchdog device, armed or not.
 #[derive(Debug)]

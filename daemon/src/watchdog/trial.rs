@@ -1,7 +1,7 @@
 //! `belayd --test-watchdog`: lets the watchdog reset this host, and records how long that takes.
 
-use super::device::Device;
-use super::{LATE_AFTER, RequiredTimeout, Times};
+use super::LATE_AFTER;
+use super::device::{Device, RequiredTimeout, Times};
 use crate::settings::Settings;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use belay_proto::Span;

@@ -19,67 +19,23 @@ mod client;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lines;
+mod outlet;
 mod process;
 mod secrets;
+mod settings;
 mod supervisor;
 
 pub use belay_driver::vm::{Listing, NoticeKind};
 pub use client::{Agent, Status};
-
+pub use outlet::Notice;
+pub use settings::AgentSettings;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 /// How long all agents together may take to exit when the daemon stops.
 const ALL_EXIT_WITHIN: Duration = Duration::from_secs(6);
-
-/// The agent's program, timeouts and backoff.
-#[derive(Clone, Debug)]
-pub struct AgentSettings {
-    /// The program. Its first arguments are `--uri URI`.
-    pub program: PathBuf,
-    /// The arguments after `--uri URI`.
-    pub arguments: Vec<OsString>,
-    /// How long a new agent may take to write its hello.
-    pub hello_within: Duration,
-    /// An agent that has not answered this long after a call's deadline is considered hung.
-    pub hang_grace: Duration,
-    /// The delay before the first restart. It doubles with each further one.
-    pub backoff_initial: Duration,
-    /// The maximum delay between restarts.
-    pub backoff_max: Duration,
-    /// If an agent has run for this long, the delay is reset to [`Self::backoff_initial`].
-    pub healthy_after: Duration,
-}
-
-impl AgentSettings {
-    /// The default settings for this program.
-    #[must_use]
-    pub fn new(program: impl Into<PathBuf>) -> Self {
-        Self {
-            program: program.into(),
-            arguments: Vec::new(),
-            hello_within: Duration::from_secs(10),
-            hang_grace: Duration::from_secs(2),
-            backoff_initial: Duration::from_millis(100),
-            backoff_max: Duration::from_secs(5),
-            healthy_after: Duration::from_secs(30),
-        }
-    }
-}
-
-/// An event about an agent or its hypervisor. An agent's notices are delivered in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notice {
-    /// The URI of the agent's hypervisor.
-    pub uri: Arc<str>,
-    /// The event.
-    pub what: NoticeKind,
-}
 
 /// The agents of this host, one for each hypervisor URI. Dropping this kills them, while [`Agents::end`] lets them
 /// finish their calls.

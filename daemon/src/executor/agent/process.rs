@@ -5,9 +5,10 @@
 
 use super::client::{PendingCall, Status, unreachable_fault};
 use super::lines::{LineError, Lines};
+use super::outlet::Supervisor;
 use super::secrets;
-use super::supervisor::Supervisor;
-use super::{AgentSettings, NoticeKind};
+use super::settings::AgentSettings;
+use belay_driver::vm::NoticeKind;
 use belay_proto::agent::{AGENT_VERSION, AgentEvent, AgentLine, Answer, Call, Fault, FaultKind, MAX_LINE_BYTES};
 use belay_system::secrets::Secrets;
 use std::collections::BTreeMap;

@@ -1,8 +1,10 @@
 //! Keeps one agent running, and restarts it with exponential backoff.
 
-use super::client::{Agent, PendingCall, Status, unreachable_fault};
+use super::client::{Agent, Status, unreachable_fault};
+use super::outlet::{Notice, Supervisor};
 use super::process::{AgentProcess, End};
-use super::{AgentSettings, Notice, NoticeKind};
+use super::settings::AgentSettings;
+use belay_driver::vm::NoticeKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -22,17 +24,6 @@ pub(super) fn prepare(
     let (status, watched) = watch::channel(Status::Down);
     let supervisor = Supervisor { uri: Arc::clone(&uri), settings, incoming, status, notices, connections: 0 };
     (Agent { uri, calls, status: watched }, supervisor.run())
-}
-
-/// The state that is kept across restarts of the agent.
-pub(super) struct Supervisor {
-    pub(super) uri: Arc<str>,
-    pub(super) settings: AgentSettings,
-    pub(super) incoming: mpsc::Receiver<PendingCall>,
-    pub(super) status: watch::Sender<Status>,
-    pub(super) notices: mpsc::Sender<Notice>,
-    /// How many connections to libvirt the agent processes have reported.
-    pub(super) connections: u64,
 }
 
 impl Supervisor {
@@ -60,17 +51,6 @@ impl Supervisor {
             }
             pause = (pause * 2).min(self.settings.backoff_max);
         }
-    }
-
-    /// Records that the agent has a new connection to libvirt.
-    pub(super) fn connected(&mut self) {
-        self.connections += 1;
-        self.status.send_replace(Status::Up { connection: Some(self.connections) });
-    }
-
-    /// Sends a notice. A closed queue is ignored, because the daemon may still be using handles.
-    pub(super) async fn tell(&self, what: NoticeKind) {
-        let _ = self.notices.send(Notice { uri: Arc::clone(&self.uri), what }).await;
     }
 
     /// Waits out the backoff, and fails all calls immediately meanwhile. Returns `false` if the last handle was

@@ -1,10 +1,10 @@
 //! One run of a fence agent: checks quorum, runs the agent, verifies that the victim has gone silent, and returns a
 //! result without secrets.
 
-use super::FenceSettings;
 use super::answers::LivenessProbe;
 use super::mask;
 use super::program::{self, Ended, ProgramError};
+use super::settings::FenceSettings;
 use super::starter::Starter;
 use crate::ring::QuorumProbe;
 use belay_config::fence_call::{self, Power};

@@ -8,10 +8,11 @@ use belay_engine::work::{DeviceTarget, FenceWork, SwitchOnWork, WorkKind};
 use belay_proto::Index;
 use belay_proto::NodeId;
 use belay_proto::entry::FenceOutcome;
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// Long, because the machine may be busy.

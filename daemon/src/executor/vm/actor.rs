@@ -2,15 +2,14 @@
 //! order.
 
 use super::definition::Definitions;
-use super::{ClientCall, VmSettings};
-use crate::executor::agent::{Agent, Agents, Notice};
+use crate::executor::agent::{Agent, AgentSettings, Agents, Notice};
 use crate::executor::clock::Clock;
 use crate::executor::resources;
 use crate::hook::HookFiles;
 use crate::host::HostChecks;
 use crate::ring::QuorumProbe;
 use belay_config::model::ServiceKind;
-use belay_driver::vm::{Call, CallId, Reply, Request, VmAction, VmDriver, VmEvent};
+use belay_driver::vm::{Call, CallId, Reply, Request, Settings, VmAction, VmDriver, VmEvent};
 use belay_engine::work::Assignments;
 use belay_proto::agent::{Answer, CallKind, Fault, FaultKind};
 use belay_proto::check::{Finding, FindingKind};
@@ -20,6 +19,7 @@ use belay_proto::text::clean;
 use belay_proto::tree::ResourceGroup;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{self, JoinError, JoinSet};
@@ -29,6 +29,22 @@ use tokio::time::{Instant, sleep_until};
 const SYSTEM: &str = "qemu:///system";
 /// How many notices may wait.
 const NOTICES: usize = 1024;
+
+/// Work with the agent of the default hypervisor in which the driver has no part.
+pub(super) type ClientCall = Box<dyn FnOnce(Agent) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
+
+/// The executor's settings.
+#[derive(Clone, Debug)]
+pub struct VmSettings {
+    /// The program and limits of agents.
+    pub agent: AgentSettings,
+    /// The settings of the driver.
+    pub driver: Settings,
+    /// The files for libvirt's hook. `None` if the hypervisor has no hooks.
+    pub hook: Option<HookFiles>,
+    /// The directory of the resource agent, which is asked what this host lacks to run a resource group.
+    pub resources: PathBuf,
+}
 
 pub(super) struct Actor {
     clock: Clock,

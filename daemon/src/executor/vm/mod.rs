@@ -18,42 +18,23 @@ mod actor;
 mod definition;
 mod last_guests;
 
-use super::agent::{Agent, AgentSettings};
-use crate::hook::HookFiles;
-use belay_driver::vm::Settings;
+use actor::ClientCall;
+pub use actor::VmSettings;
 use belay_engine::work::Assignments;
 use belay_proto::Span;
 use belay_proto::agent::{Answer, CallKind, DomainDefinition, Fault, FaultKind, Objections};
 use belay_proto::control::ValidateParameters;
 use belay_proto::entry::EntryPayload;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-/// Work with the agent of the default hypervisor in which the driver has no part.
-type ClientCall = Box<dyn FnOnce(Agent) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send>;
-
 /// How many such calls may be queued.
 const CLIENT_CALL_QUEUE: usize = 16;
 /// The timeout of a client's call about a domain.
 const CLIENT_CALL_WITHIN: Duration = Duration::from_secs(5);
-
-/// The executor's settings.
-#[derive(Clone, Debug)]
-pub struct VmSettings {
-    /// The program and limits of agents.
-    pub agent: AgentSettings,
-    /// The settings of the driver.
-    pub driver: Settings,
-    /// The files for libvirt's hook. `None` if the hypervisor has no hooks.
-    pub hook: Option<HookFiles>,
-    /// The directory of the resource agent, which is asked what this host lacks to run a resource group.
-    pub resources: PathBuf,
-}
 
 /// The handle of the executor.
 #[derive(Debug)]

@@ -16,8 +16,7 @@
 //! A broadcast wakes every guest, so beacons are normally unicast to the MAC addresses learned from earlier ones. A
 //! host broadcasts only if it hears nobody, if a peer asks for it, and occasionally while a member is missing.
 
-use super::wire::{BROADCAST, Egress, Mac, PacketSocket, Received};
-use super::{Members, SILENT_ROUNDS};
+use super::wire::{BROADCAST, Egress, Mac, PacketSocket, Received, SILENT_ROUNDS};
 use belay_proto::NodeId;
 use belay_proto::health::{Network, NetworkKind};
 use hmac::{Hmac, KeyInit, Mac as _};
@@ -36,6 +35,9 @@ const SIGNATURE: usize = 16;
 const ASK_AFTER: u32 = 2;
 /// While a member is not heard, a host broadcasts once in this many rounds to find it.
 const SEARCH_EVERY: u64 = 15;
+
+/// The members of the ring, each with the number of the view in which it joined, so that a rejoin can be detected.
+pub(super) type Members = BTreeMap<NodeId, u64>;
 
 pub(super) struct Signer {
     cluster: String,

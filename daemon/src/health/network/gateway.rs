@@ -1,7 +1,6 @@
 //! Probes a network's gateway with ARP. Unless one is configured, the gateway is taken from the host's routing table.
 
-use super::SILENT_ROUNDS;
-use super::wire::{BROADCAST, Egress, Mac, PacketSocket, Received};
+use super::wire::{BROADCAST, Egress, Mac, PacketSocket, Received, SILENT_ROUNDS};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};

@@ -23,8 +23,8 @@ mod tests;
 mod watched;
 mod wire;
 
-use super::{SharedReport, set_if_changed, spawn};
-use beacons::Signer;
+use super::sensor::{SharedReport, set_if_changed, spawn};
+use beacons::{Members, Signer};
 use belay_proto::NodeId;
 use belay_proto::health::{Carrier, Network, NetworksByDomain, Watchlist};
 use carrier::CorosyncLinks;
@@ -43,15 +43,9 @@ use tokio::sync::watch;
 use watched::Watched;
 
 const ROUND: Duration = Duration::from_secs(2);
-/// A peer or gateway is considered silent after this many rounds without an answer. Counting rounds instead of seconds
-/// avoids blaming the network after the daemon itself was stalled.
-const SILENT_ROUNDS: u32 = 5;
 /// The delay that coalesces a burst of link changes, because each refresh runs `ip`.
 const GATHER_FOR: Duration = Duration::from_millis(250);
 const KEY: &str = "/etc/corosync/authkey";
-
-/// The members of the ring, each with the number of the view in which it joined, so that a rejoin can be detected.
-type Members = BTreeMap<NodeId, u64>;
 
 /// What the main loop tells the thread.
 #[derive(Clone, Default)]

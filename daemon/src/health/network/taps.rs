@@ -7,7 +7,7 @@
 
 use super::libvirt::{GuestInterface, Port};
 use super::links::{Link, Links};
-use crate::health::spawn;
+use crate::health::sensor::spawn;
 use belay_proto::entry::{DomainName, EntryPayload};
 use belay_proto::health::Tap;
 use belay_system::program::Program;

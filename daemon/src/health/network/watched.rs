@@ -1,10 +1,10 @@
 //! One watched network: runs its probes, and combines their results into a report.
 
-use super::beacons::{Beacons, Signer};
+use super::beacons::{Beacons, Members, Signer};
 use super::gateway::{ArpProbe, Gateway, Routes};
 use super::links::Links;
 use super::wire::{Egress, Mac, PacketSocket};
-use super::{Members, set_if_changed};
+use crate::health::sensor::set_if_changed;
 use belay_proto::health::{Network, NetworkReport, Uplink};
 use std::io;
 use std::net::Ipv4Addr;

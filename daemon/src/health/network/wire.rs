@@ -8,6 +8,10 @@ use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 
+/// A peer or gateway is considered silent after this many rounds without an answer. Counting rounds instead of seconds
+/// avoids blaming the network after the daemon itself was stalled.
+pub(super) const SILENT_ROUNDS: u32 = 5;
+
 pub(super) type Mac = [u8; 6];
 
 pub(super) const BROADCAST: Mac = [0xff; 6];

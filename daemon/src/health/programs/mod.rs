@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{SharedReport, spawn};
+use super::sensor::{SharedReport, spawn};
 use belay_proto::health::{Level, Source};
 use belay_system::program::{Hook, Naming, list_hooks};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! Checks the multipath maps and iSCSI sessions below a block device, which it finds by following partitions and
 //! device-mapper layers in sysfs.
 
-use super::{POOLS, Storage, not_checked, text_of};
+use super::view::{POOLS, Storage, not_checked, text_of};
 use belay_proto::Span;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::command;

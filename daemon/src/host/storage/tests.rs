@@ -3,6 +3,9 @@
 
 use super::*;
 use FindingKind::{AfterBoot, StorageLock, StorageSetting};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::PathBuf;
 
 const IMAGE: &str = "<disk type='file'><source file='/vms/a.img'/><target dev='vda'/></disk>";
 

@@ -10,7 +10,7 @@
 //!   quorate. So the members, and all that follows them, are held until their ring arrives.
 
 use super::arrivals::Arrival;
-use crate::ring::RingEvent;
+use crate::ring::event::RingEvent;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 

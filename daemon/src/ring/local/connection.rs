@@ -2,7 +2,6 @@
 //!
 //! A frame has the length of its payload (4 bytes), its kind (1 byte), a node id (4 bytes), and the payload.
 
-use super::MAX_MESSAGE;
 use belay_proto::NodeId;
 use belay_proto::ring::RingId;
 use nix::poll::{PollFd, PollFlags};
@@ -18,6 +17,9 @@ const HEADER_BYTES: usize = 9;
 const MAX_PAYLOAD: usize = MAX_MESSAGE + 64 * 1024;
 
 const READ_AT_ONCE: usize = 16 * 1024;
+
+/// The maximum size of a message in bytes.
+pub const MAX_MESSAGE: usize = 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {

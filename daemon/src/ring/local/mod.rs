@@ -7,10 +7,11 @@
 mod connection;
 mod sequencer;
 
-use super::RingEvent;
+use super::event::RingEvent;
 use super::shared::wait_for;
 use super::thread::{Ending, Ring, RingWorker};
 use belay_proto::NodeId;
+pub use connection::MAX_MESSAGE;
 use connection::{Connection, Frame, View};
 use nix::poll::{PollFd, PollFlags};
 pub use sequencer::start_sequencer;
@@ -20,9 +21,6 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
-
-/// The maximum size of a message in bytes.
-pub const MAX_MESSAGE: usize = 1024 * 1024;
 
 /// How many events may wait for the main loop. The thread keeps further ones in its backlog.
 const QUEUE: usize = 256;
