@@ -1,11 +1,12 @@
 //! The order `check`: finds what this host lacks for a resource group, and what could start its resources behind the
 //! cluster's back, such as an enabled unit or `/etc/fstab`. It changes nothing.
 
-use crate::host::program::{PATH, Runner};
-use crate::host::systemd;
-use crate::host::{mounts, nfsd};
+use crate::agent::Agent;
+use crate::host::program::Runner;
+use crate::host::scope::PATH;
+use crate::host::{mounts, nfsd, systemd};
 use crate::parts::{address, drbd, is_on_mount_of, mount, nfs_server, ocf, script, unit};
-use crate::{Agent, unmanaged_programs};
+use crate::unmanaged_programs;
 use belay_proto::check::{Finding, FindingKind};
 use belay_proto::text::word;
 use belay_proto::tree::{Claim, Mount, Ocf, Resource, ResourceGroup, ResourceKind};

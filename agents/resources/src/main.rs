@@ -13,25 +13,32 @@
 
 #![cfg_attr(not(test), warn(clippy::disallowed_methods))]
 
+mod agent;
 mod check;
 mod child;
 mod host;
+mod host_snapshot;
 mod log;
 mod parts;
+mod reply;
 mod server;
 mod service;
 mod status;
+mod step;
 mod unmanaged;
 mod unmanaged_programs;
 
+use agent::Agent;
 use belay_proto::resources::{FOLDER, RECORDS, SOCKET};
-use belay_system::Waker;
-use belay_system::lock;
+use belay_system::{Waker, lock};
+use child::tasks;
 use clap::Parser;
 use host::events::Events;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{SigSet, Signal};
 use sd_notify::NotifyState;
+use service::locks::PartLocks;
+use service::queue::Queues;
 use status::StatusTable;
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -39,7 +46,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 /// Starts, stops and checks the resources of Belay's services. systemd starts it when belayd connects.
@@ -51,25 +58,9 @@ struct Settings {
     folder: PathBuf,
 }
 
-/// What all threads share.
-struct Agent {
-    folder: PathBuf,
-    status: StatusTable,
-    events: Events,
-    services: service::Queues,
-    locks: service::PartLocks,
-    /// Triggers an early search for unmanaged programs.
-    programs_changed: Waker,
-    /// The number of calls whose answer has not been written yet.
-    open_calls: Mutex<usize>,
-}
-
-/// The result of a step. The error is a text for the administrator.
-type StepResult<T = ()> = Result<T, String>;
-
 fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().skip(1).collect();
-    if let Some((_, rest)) = arguments.split_first().filter(|(first, _)| *first == child::FLAG) {
+    if let Some((_, rest)) = arguments.split_first().filter(|(first, _)| *first == tasks::FLAG) {
         return child::main(rest);
     }
     let settings = Settings::parse();
@@ -96,10 +87,10 @@ fn serve(folder: &Path) -> io::Result<std::convert::Infallible> {
         folder,
         status: StatusTable::default(),
         events: Events::start()?,
-        services: service::Queues::default(),
-        locks: service::PartLocks::default(),
+        services: Queues::default(),
+        locks: PartLocks::default(),
         programs_changed: Waker::new()?,
-        open_calls: Mutex::new(0),
+        open_calls: Arc::default(),
     });
     service::resume(&agent)?;
     unmanaged::follow(&agent)?;

@@ -1,8 +1,11 @@
 //! The Unix socket server. Each client has one thread that reads its calls and one that writes the messages to it.
 
-use crate::{Agent, check, lock, log, service, unmanaged};
+use crate::agent::Agent;
+use crate::reply::{Client, OpenCall, Reply};
+use crate::{check, log, service, unmanaged};
 use belay_proto::resources::{Answer, Call, Message, Order, VERSION};
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::Shutdown;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -14,44 +17,6 @@ use std::time::Duration;
 const LINE_MAX: u64 = 16 << 20;
 /// A client that reads nothing for this long is disconnected.
 const WRITE_WITHIN: Duration = Duration::from_secs(30);
-
-/// The queue of messages to a client. Sending never blocks.
-#[derive(Clone)]
-pub(crate) struct Client(mpsc::Sender<(Message, Option<OpenCall>)>);
-
-impl Client {
-    /// Returns whether the client is still connected.
-    pub(crate) fn send(&self, message: Message) -> bool {
-        self.0.send((message, None)).is_ok()
-    }
-}
-
-/// A guard that keeps the agent from exiting until the answer to a call has been written.
-struct OpenCall(Arc<Agent>);
-
-impl Drop for OpenCall {
-    fn drop(&mut self) {
-        *lock(&self.0.open_calls) -= 1;
-    }
-}
-
-/// The handle through which a call is answered, exactly once.
-pub(crate) struct Reply {
-    id: u64,
-    client: Client,
-    open: OpenCall,
-}
-
-impl Reply {
-    fn new(agent: &Arc<Agent>, client: &Client, id: u64) -> Self {
-        *lock(&agent.open_calls) += 1;
-        Self { id, client: client.clone(), open: OpenCall(agent.clone()) }
-    }
-
-    pub(crate) fn send(self, answer: Answer) {
-        let _ = self.client.0.send((Message::Answer { id: self.id, answer }, Some(self.open)));
-    }
-}
 
 pub(crate) fn accept(agent: &Arc<Agent>, listener: UnixListener) {
     let agent = agent.clone();
@@ -101,7 +66,7 @@ fn refuse(agent: &Arc<Agent>, client: &Client, line: &[u8]) -> io::Result<()> {
     let id = serde_json::from_slice::<serde_json::Value>(line).ok().and_then(|call| call.get("id")?.as_u64());
     let id = id.ok_or_else(|| io::Error::other("a line is no call"))?;
     let text = "the resource agent does not know this order; run: systemctl restart belay-resources";
-    Reply::new(agent, client, id).send(Answer::Failed(text.to_owned()));
+    Reply::new(&agent.open_calls, client, id).send(Answer::Failed(text.to_owned()));
     Ok(())
 }
 
@@ -122,7 +87,7 @@ fn spawn_writer(mut stream: UnixStream) -> io::Result<Client> {
 }
 
 fn dispatch(agent: &Arc<Agent>, number: u64, client: &Client, call: Call) {
-    let reply = Reply::new(agent, client, call.id);
+    let reply = Reply::new(&agent.open_calls, client, call.id);
     // `Look` subscribes too, so that a client can learn a condition without sending `Watch`, which would replace the
     // watched resource groups.
     if matches!(call.what, Order::Look { .. }) && !agent.status.has_client(number) {

@@ -6,15 +6,21 @@
 //! Scans for unmanaged claims run outside of the lock, with optimistic concurrency control: each scan gets a number,
 //! and its result is discarded if the service has changed since it began (`begin_scan`, `end_scan`).
 
-use crate::lock;
 use crate::parts::Part;
-use crate::server::Client;
+use crate::reply::Client;
 use crate::service::record::{Record, Stage};
-use crate::unmanaged_programs::UnmanagedProgram;
 use belay_proto::resources::{Condition, Failure, Message, Presence, Running};
 use belay_proto::tree::{Claim, ResourceGroup};
+use belay_system::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+
+/// A program that runs without its service.
+pub(crate) struct UnmanagedProgram {
+    pub(crate) text: String,
+    /// False for a script whose `status` might always exit with 0.
+    pub(crate) is_certain: bool,
+}
 
 #[derive(Default)]
 pub(crate) struct StatusTable(Mutex<Contents>);

@@ -1,10 +1,11 @@
 //! Finds units and scripts of a service that are running on this host although Belay has not started them, as can
 //! happen after a boot, a package upgrade or logrotate.
 
-use crate::Agent;
+use crate::agent::Agent;
 use crate::host::program::Runner;
 use crate::host::wait;
 use crate::parts::{Part, is_on_mount_of};
+use crate::status::UnmanagedProgram;
 use belay_proto::tree::{ResourceGroup, ResourceKind};
 use std::os::fd::AsFd;
 use std::sync::Arc;
@@ -21,13 +22,6 @@ const PAUSE_FACTOR: u32 = 50;
 const AFTER_A_CHANGE: Duration = Duration::from_secs(3);
 /// The timeout for probing one resource.
 const WITHIN: Duration = Duration::from_secs(10);
-
-/// A program that runs without its service.
-pub(crate) struct UnmanagedProgram {
-    pub(crate) text: String,
-    /// False for a script whose `status` might always exit with 0.
-    pub(crate) is_certain: bool,
-}
 
 /// Starts the thread that searches periodically, and also after a `Watch` or after a service has left this host.
 pub(crate) fn follow(agent: &Arc<Agent>) {

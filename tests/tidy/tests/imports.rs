@@ -10,8 +10,13 @@ use std::vec::IntoIter;
 const CLI: &str = "cli/src/lib.rs";
 
 /// The root of a crate, and the folder beside it that has no circles; empty for the whole crate.
-const WITHOUT_CIRCLES: [(&str, &str); 3] =
-    [(CLI, ""), ("agents/libvirt/src/main.rs", ""), ("config/src/lib.rs", "reader/")];
+const WITHOUT_CIRCLES: [(&str, &str); 5] = [
+    (CLI, ""),
+    ("agents/libvirt/src/main.rs", ""),
+    ("agents/resources/src/main.rs", ""),
+    ("daemon/src/lib.rs", ""),
+    ("config/src/lib.rs", "reader/"),
+];
 
 /// The files that each file imports. The paths begin in the folder of the crate's root.
 type Imports = BTreeMap<String, BTreeSet<String>>;

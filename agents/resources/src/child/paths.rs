@@ -5,11 +5,10 @@
 //! *exposed*, and could still be swapped after the check. `enter` and `pin` close that race by holding on to the
 //! checked object while `mount` runs.
 
-use std::fmt;
-use std::fs;
-use std::io;
+use super::tasks;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
 
 /// The most symlinks that one path may contain, as in the kernel.
 const LINKS_MAX: usize = 40;
@@ -91,11 +90,11 @@ pub(super) fn enter(folder: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("a link has replaced {}", folder.display())))
 }
 
-/// Opens a path as stdin, and fails if a symlink has been swapped into it. [`super::PINNED_PATH`] then refers to this
+/// Opens a path as stdin, and fails if a symlink has been swapped into it. [`tasks::PINNED_PATH`] then refers to this
 /// very file, whatever happens to the path.
 pub(super) fn pin(path: &Path) -> io::Result<()> {
     nix::unistd::dup2_stdin(fs::File::options().read(true).custom_flags(libc::O_PATH).open(path)?)?;
-    if fs::read_link(super::PINNED_PATH)? == path {
+    if fs::read_link(tasks::PINNED_PATH)? == path {
         return Ok(());
     }
     Err(io::Error::other(format!("a link has replaced {}", path.display())))

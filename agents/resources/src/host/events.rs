@@ -1,9 +1,9 @@
 //! Wakes threads when addresses, links, mounts or systemd units change. An event carries no data; it only tells the
 //! listener to probe again.
 
-use super::systemd;
-use crate::{lock, log};
-use belay_system::{Waker, bus};
+use super::scope;
+use crate::log;
+use belay_system::{Waker, bus, lock};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 use std::fs::File;
@@ -41,7 +41,7 @@ impl Events {
         let events = Self::default();
         let (of_kernel, of_systemd) = (events.clone(), events.clone());
         std::thread::spawn(move || of_kernel.follow_kernel(&netlink, &mounts));
-        if systemd::is_there() {
+        if scope::is_there() {
             std::thread::spawn(move || of_systemd.follow_systemd());
         }
         Ok(events)

@@ -12,7 +12,8 @@
 //! * `stuck` and a number, for processes that have survived SIGKILL.
 
 use super::processes;
-use crate::{StepResult, log};
+use crate::log;
+use crate::step::StepResult;
 use belay_system::process::Stat;
 use std::collections::BTreeSet;
 use std::fs::{self, File};

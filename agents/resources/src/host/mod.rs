@@ -10,6 +10,7 @@ pub(crate) mod nfsd;
 mod output;
 pub(crate) mod processes;
 pub(crate) mod program;
+pub(crate) mod scope;
 pub(crate) mod systemd;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};

@@ -1,7 +1,8 @@
 //! Reads the mount table, and resolves mount sources such as `UUID=…` to block devices.
 
 use super::program::{Program, Runner};
-use crate::{StepResult, child};
+use crate::child::tasks;
+use crate::step::StepResult;
 use belay_system::mounts::{Mount, Mounts};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -67,7 +68,7 @@ pub(crate) fn find_device(source: &str, runner: &Runner) -> StepResult<Option<(S
     };
     let number = match path.as_str() {
         path if path.starts_with("/dev/") => block_device(path),
-        path if path.starts_with('/') => runner.output(&[child::DEVICE, path])?.trim().parse().ok(),
+        path if path.starts_with('/') => runner.output(&[tasks::DEVICE, path])?.trim().parse().ok(),
         _ => None,
     };
     Ok(number.map(|number| (path, number)))

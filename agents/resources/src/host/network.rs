@@ -1,6 +1,6 @@
 //! The host's network interfaces and their addresses, including interfaces that are down.
 
-use crate::StepResult;
+use crate::step::StepResult;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 use nix::sys::socket::SockaddrStorage;

@@ -4,8 +4,8 @@
 //! the pipe is then handed to a `cat`, which discards the output and outlives the agent. The journal cannot be the
 //! reader, because the output may contain passwords.
 
-use super::program::PATH;
-use super::{systemd, wait};
+use super::scope::{self, PATH};
+use super::wait;
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
@@ -81,7 +81,7 @@ fn cat(pipe: &PipeReader, scope: Option<&str>) -> io::Result<Child> {
     command.args(
         scope
             .into_iter()
-            .flat_map(|scope| systemd::in_scope(scope, "reads the output of a daemon; do not stop it", false)),
+            .flat_map(|scope| scope::in_scope(scope, "reads the output of a daemon; do not stop it", false)),
     );
     command.arg("cat").env_clear().env("PATH", PATH).current_dir("/").process_group(0);
     command.stdin(pipe.try_clone()?).stdout(Stdio::null()).stderr(Stdio::null()).spawn()

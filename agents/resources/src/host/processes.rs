@@ -1,7 +1,7 @@
 //! Lists and kills processes.
 
 use super::wait;
-use crate::StepResult;
+use crate::step::StepResult;
 use belay_proto::text::clean;
 use belay_system::process::{Pidfd, Stat, pids};
 use nix::sys::signal::{Signal, kill};

@@ -5,9 +5,10 @@
 
 use super::group::{KEPT, NOTES, ProcessGroup, STUCK};
 use super::output::{KEPT_MAX, Output};
-use super::processes;
-use super::{systemd, wait};
-use crate::{StepResult, child};
+use super::scope::{self, PATH};
+use super::{processes, wait};
+use crate::child::tasks;
+use crate::step::StepResult;
 use belay_proto::hash;
 use belay_system::Waker;
 use belay_system::process::Pidfd;
@@ -21,7 +22,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Longer timeouts are clamped to this, because they could overflow an `Instant`.
 const LIMIT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -71,7 +71,7 @@ pub(crate) struct Ended {
 
 impl Program {
     pub(crate) fn new(words: &[&str]) -> Self {
-        let title = words.first().copied().unwrap_or_default().trim_start_matches(child::MARK).to_owned();
+        let title = words.first().copied().unwrap_or_default().trim_start_matches(tasks::MARK).to_owned();
         Self { title, words: words.iter().map(|word| (*word).to_owned()).collect(), ..Self::default() }
     }
 
@@ -217,11 +217,10 @@ impl<'a> Runner<'a> {
                 if is_cancelled { "was cancelled".to_owned() } else { format!("did not end within {:?}", self.limit) };
             return Err(format!("{title} {end}{stuck}"));
         };
-        let scope =
-            (program.role == Role::Start && systemd::is_there()).then(|| format!("belay-output-{number}.scope"));
+        let scope = (program.role == Role::Start && scope::is_there()).then(|| format!("belay-output-{number}.scope"));
         let output = output.finish(scope.as_deref());
         // Without a note, this status comes from the child mode itself, which failed before it ran the program.
-        if status.code() == Some(child::FAILED.into()) && !group.is_registered() {
+        if status.code() == Some(tasks::FAILED.into()) && !group.is_registered() {
             return Err(not_launched(output.trim()));
         }
         match program.role {
@@ -255,18 +254,18 @@ impl<'a> Runner<'a> {
 )]
 fn spawn(program: &Program, group: &ProcessGroup, number: &str) -> io::Result<(Child, Output)> {
     let (output, writer) = Output::new()?;
-    let has_scope = program.role != Role::Unscoped && systemd::is_there();
+    let has_scope = program.role != Role::Unscoped && scope::is_there();
     let scope = if has_scope { format!("belay-resource-{number}.scope") } else { String::new() };
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("belay-agent-resources")
-        .arg(child::FLAG)
+        .arg(tasks::FLAG)
         .arg(std::process::id().to_string())
         .arg(&group.0)
         .arg(&scope);
     if has_scope {
-        command.args((program.role == Role::Start).then_some(child::WITH_SESSIONS));
-        command.args(systemd::in_scope(&scope, &program.title, program.role == Role::Start));
+        command.args((program.role == Role::Start).then_some(tasks::WITH_SESSIONS));
+        command.args(scope::in_scope(&scope, &program.title, program.role == Role::Start));
     }
     command.args(&program.words).env_clear().env("PATH", PATH).envs(program.environment.iter().cloned());
     command.current_dir("/").stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);

@@ -3,7 +3,9 @@
 //! It uses `systemctl`, which reaches systemd without D-Bus. D-Bus may already be gone during a shutdown.
 
 use super::program::Runner;
-use crate::{StepResult, log};
+use super::scope::is_there;
+use crate::log;
+use crate::step::StepResult;
 use belay_proto::text::word;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,10 +14,6 @@ use std::time::Duration;
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,NRestarts,ControlGroup,SourcePath,\
     UnitFileState,WantedBy,TriggeredBy,ConsistsOf,After,Triggers,Wants,Requires,RequiredBy,BoundBy,Type,\
     RefuseManualStop,DropInPaths";
-
-pub(crate) fn is_there() -> bool {
-    sd_notify::booted().unwrap_or(false)
-}
 
 /// Quotes the name of a unit as the last argument of a command that an administrator will copy into a shell.
 pub(crate) fn argument(unit: &str) -> String {
@@ -73,19 +71,6 @@ impl Unit {
 
 pub(crate) fn is_shutting_down(runner: &Runner) -> bool {
     runner.output(&["systemctl", "show", "--property=SystemState"]).is_ok_and(|text| text.contains("=stopping"))
-}
-
-/// The `systemd-run` prefix that runs a command in a new scope. With `outlives_belayd`, the scope is stopped after
-/// `belayd` at shutdown.
-pub(crate) fn in_scope(scope: &str, title: &str, outlives_belayd: bool) -> Vec<String> {
-    // During a shutdown, systemd refuses new units that have the default dependencies, but the stop of a resource must
-    // still work then.
-    let property =
-        if outlives_belayd { "--property=Before=belayd.service" } else { "--property=DefaultDependencies=no" };
-    let (unit, description) = (format!("--unit={scope}"), format!("--description=Belay: {title}"));
-    ["systemd-run", "--scope", "--slice=system.slice", "--quiet", "--collect", &unit, &description, property, "--"]
-        .map(String::from)
-        .into()
 }
 
 /// Makes systemd stop a unit only after `belayd` at shutdown, so that `belayd` can move the service first.

@@ -1,11 +1,12 @@
 //! A virtual IP address on an interface.
 
-use super::{Actions, StopContext};
+use super::actions::{Actions, StopContext};
 use crate::host::events::Topic;
 use crate::host::neighbours;
 use crate::host::network::{Assigned, Network};
 use crate::host::program::Runner;
-use crate::{StepResult, log};
+use crate::log;
+use crate::step::StepResult;
 use belay_proto::text::command;
 use belay_proto::tree::{self, Claim};
 use serde::{Deserialize, Serialize};

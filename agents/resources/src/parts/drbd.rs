@@ -1,8 +1,8 @@
 //! The primary role of a DRBD resource.
 
-use super::{Actions, StopContext};
-use crate::StepResult;
+use super::actions::{Actions, StopContext};
 use crate::host::program::{Program, Runner};
+use crate::step::StepResult;
 use belay_proto::text::command;
 use belay_proto::tree::Check;
 use serde::{Deserialize, Serialize};

@@ -6,6 +6,7 @@
 //! Parts are stored in records, which the agent must still be able to read after an upgrade, so each new field needs a
 //! default.
 
+pub(crate) mod actions;
 pub(crate) mod address;
 pub(crate) mod drbd;
 pub(crate) mod mount;
@@ -17,18 +18,15 @@ pub(crate) mod script;
 pub(crate) mod unit;
 mod unit_members;
 
-use crate::StepResult;
-use crate::host::events::Topic;
 use crate::host::program::Runner;
 use crate::host::{processes, systemd};
-use belay_proto::tree::{Check, Claim, Resource, ResourceKind};
+use crate::step::StepResult;
+use actions::{Actions, LEFTOVERS_END_WITHIN, Spared, StopContext};
+use belay_proto::tree::{Resource, ResourceKind};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 use std::path::Path;
 use std::time::Duration;
-
-/// The grace period between SIGTERM and SIGKILL for processes that a stop has left behind.
-const LEFTOVERS_END_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -39,88 +37,6 @@ pub(crate) enum Part {
     Unit(unit::Unit),
     Ocf(ocf::Ocf),
     Drbd(drbd::Drbd),
-}
-
-/// What the agent does with each kind of part.
-pub(crate) trait Actions {
-    /// A key that is equal for parts that are the same thing on the host. It may contain passwords. It must not change
-    /// between versions, because the notes of process groups are named after its hash.
-    fn identity(&self) -> String;
-
-    /// Checks the preconditions of a start. If this fails, the part is not recorded, and so is not stopped either.
-    fn ensure_startable(&self, _runner: &Runner) -> StepResult {
-        Ok(())
-    }
-
-    fn start(&self, runner: &Runner) -> StepResult;
-
-    /// Stops the part. Success is decided by [`Self::ensure_gone`]; an error from here only helps to explain a failure
-    /// of that.
-    fn stop(&self, runner: &Runner, context: StopContext) -> StepResult;
-
-    /// Probes the host, and fails unless nothing of the part is left. Changes nothing.
-    fn ensure_gone(&self, runner: &Runner, context: StopContext) -> StepResult;
-
-    /// A periodic health check.
-    fn check(&self, runner: &Runner, _check: Check) -> StepResult {
-        self.quick_check(runner)
-    }
-
-    /// A cheap check, after an event of [`Self::topic`].
-    fn quick_check(&self, _runner: &Runner) -> StepResult {
-        Ok(())
-    }
-
-    /// Whether a part that has failed its check appears to have been stopped on purpose, by an administrator or a
-    /// package, rather than to have crashed.
-    fn was_stopped_cleanly(&self, _runner: &Runner) -> bool {
-        false
-    }
-
-    /// If the part's program is running, returns the message for the administrator. Called only for parts that the
-    /// agent has not started.
-    fn describe_if_unmanaged(&self, _runner: &Runner) -> Option<String> {
-        None
-    }
-
-    fn topic(&self) -> Option<Topic> {
-        None
-    }
-
-    fn claim(&self) -> Option<Claim> {
-        None
-    }
-
-    fn mountpoint(&self) -> Option<&Path> {
-        None
-    }
-}
-
-/// The circumstances in which a part is stopped.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct StopContext<'a> {
-    /// Whether its start succeeded.
-    pub(crate) started: bool,
-    /// Whether another resource of the service still has the same claim, as two subvolumes of one device do.
-    pub(crate) claim_still_needed: bool,
-    /// Whether it is an NFS export whose file system stays mounted while the service keeps running. The clients' locks
-    /// must then survive the stop.
-    pub(crate) keeps_nfs_locks: bool,
-    /// Whether its stop has just reported success.
-    pub(crate) has_stopped: bool,
-    /// The mounts and units of the other services on this host, which the stop must leave alone.
-    pub(crate) others: &'a [Part],
-}
-
-impl StopContext<'_> {
-    /// Trusts the result of the stop, for a part whose check cannot show that it is gone.
-    fn believe_stop(self) -> StepResult {
-        if self.has_stopped || !self.started {
-            Ok(())
-        } else {
-            Err("Belay can confirm that it has stopped only if its stop action succeeds".to_owned())
-        }
-    }
 }
 
 /// Whether one of these resources mounts the file system of a path.
@@ -186,7 +102,7 @@ impl Part {
         &mut self,
         check_limit: Duration,
         stop_limit: Duration,
-        others: &[Self],
+        others: &[Spared],
         runner: &Runner,
     ) -> StepResult {
         match self {

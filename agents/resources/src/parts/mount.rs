@@ -1,11 +1,13 @@
 //! A mounted file system.
 
-use super::{Actions, StopContext, other_mounts};
+use super::actions::{Actions, Spared, StopContext};
+use super::other_mounts;
+use crate::child::tasks;
 use crate::host::events::Topic;
-use crate::host::mounts;
 use crate::host::program::{Program, Role, Runner};
-use crate::host::systemd;
-use crate::{StepResult, child, log};
+use crate::host::{mounts, systemd};
+use crate::log;
+use crate::step::StepResult;
 use belay_proto::text::{clean, command, word};
 use belay_proto::tree::{self, Check, Claim};
 use belay_system::mounts::{Mount as Entry, Mounts};
@@ -46,7 +48,7 @@ impl Mount {
             }
             device = mounts::find_device(source, runner)?;
         }
-        let mut mount = Self::with_resolved_point(child::MOUNTPOINT, wanted, runner)?;
+        let mut mount = Self::with_resolved_point(tasks::MOUNTPOINT, wanted, runner)?;
         (mount.device, mount.exposed_source) = (device, mount.find_exposed_source(runner)?);
         Ok(mount)
     }
@@ -58,7 +60,7 @@ impl Mount {
         // be meant to repair it.
         let mount = match mounts::read()?.top(Path::new(&wanted.mountpoint)) {
             Some(_) => Self::with_point(wanted, (wanted.mountpoint.clone(), false)),
-            None => Self::with_resolved_point(child::FUTURE_MOUNTPOINT, wanted, runner)?,
+            None => Self::with_resolved_point(tasks::FUTURE_MOUNTPOINT, wanted, runner)?,
         };
         if with_source { mount.find_exposed_source(runner).map(drop) } else { Ok(()) }
     }
@@ -84,7 +86,7 @@ impl Mount {
     }
 
     fn find_exposed_source(&self, runner: &Runner) -> StepResult<Option<String>> {
-        let found = self.is_bind().then(|| resolve(child::SOURCE, &self.wanted.source, runner)).transpose()?;
+        let found = self.is_bind().then(|| resolve(tasks::SOURCE, &self.wanted.source, runner)).transpose()?;
         Ok(found.and_then(|(source, is_exposed)| is_exposed.then_some(source)))
     }
 
@@ -138,12 +140,12 @@ impl Mount {
 
     fn mount_program(&self) -> Program {
         let source = self.device.as_ref().map_or(&self.wanted.source, |(path, _)| path);
-        let source = if self.exposed_source.is_some() { child::PINNED_PATH } else { source };
+        let source = if self.exposed_source.is_some() { tasks::PINNED_PATH } else { source };
         let fstype = self.wanted.fstype.as_deref();
         let target = if self.is_exposed { "." } else { &self.point };
         let mut program = Program::new(&["mount", "--source", source, "--target", target]);
-        program.environment.extend(self.is_exposed.then(|| (child::INSIDE.to_owned(), self.point.clone())));
-        program.environment.extend(self.exposed_source.clone().map(|source| (child::PINNED.to_owned(), source)));
+        program.environment.extend(self.is_exposed.then(|| (tasks::INSIDE.to_owned(), self.point.clone())));
+        program.environment.extend(self.exposed_source.clone().map(|source| (tasks::PINNED.to_owned(), source)));
         if self.is_exposed || self.exposed_source.is_some() {
             program.words.push("--no-canonicalize".to_owned());
         }
@@ -176,8 +178,8 @@ impl Mount {
     }
 
     fn is_of_another_service(&self, mount: &Entry, context: StopContext) -> bool {
-        let mut points = context.others.iter().filter_map(|part| part.mountpoint());
-        points.any(|point| mount.point.starts_with(point) && !Path::new(&self.point).starts_with(point))
+        let covers = |point| mount.point.starts_with(point) && !Path::new(&self.point).starts_with(point);
+        context.others.iter().any(|it| matches!(it, Spared::Mountpoint(point) if covers(point)))
     }
 
     /// Unmounts the file system, after the mounts that are in its way, and retries with exponential backoff until the
@@ -206,7 +208,7 @@ impl Mount {
                 Some(other_mounts::Next { mount, linked_parent }) => {
                     let point = mount.point.to_string_lossy().into_owned();
                     let parent = linked_parent.map(|it| it.point.to_string_lossy()).unwrap_or_default();
-                    let program = Program::new(&[child::UNMOUNT, &point, &parent]);
+                    let program = Program::new(&[tasks::UNMOUNT, &point, &parent]);
                     let title = format!("the unmount of {}", clean(&point));
                     (point, program.titled(title))
                 }
@@ -227,7 +229,7 @@ impl Mount {
                 true if runner.limit - runner.left() < grace => "SIGTERM",
                 true => "SIGKILL",
             };
-            let users = runner.output(&[child::USERS, &point, signal]).unwrap_or_default();
+            let users = runner.output(&[tasks::USERS, &point, signal]).unwrap_or_default();
             let used = format!("{} is used by {}", clean(&point), users.trim());
             if pause == FIRST_PAUSE && !users.trim().is_empty() {
                 log::warn(format_args!("{used}; retrying the unmount until the stop times out"));
@@ -254,8 +256,8 @@ impl Mount {
         }
         // Skip this after a failed mount. Whatever holds the device then is the cause of that failure, and not
         // something that Belay has left behind.
-        if context.started && runner.output(&[child::HELD, path])?.trim() == "held" {
-            return Err(match runner.output(&[child::HOLDERS, &number.to_string(), ""]).unwrap_or_default().trim() {
+        if context.started && runner.output(&[tasks::HELD, path])?.trim() == "held" {
+            return Err(match runner.output(&[tasks::HOLDERS, &number.to_string(), ""]).unwrap_or_default().trim() {
                 "" => format!("{path} is still in use, by a driver or in a mount namespace without a process"),
                 holders => format!("{path} is still mounted in another mount namespace, of {holders}"),
             });
@@ -267,7 +269,7 @@ impl Mount {
 /// Resolves a path with a child task. Returns the result, and whether a user other than root can replace it.
 fn resolve(task: &str, path: &str, runner: &Runner) -> StepResult<(String, bool)> {
     let ended = runner.run(Program::new(&[task, path]))?;
-    if ended.code == Some(child::FAILED.into()) {
+    if ended.code == Some(tasks::FAILED.into()) {
         return Err(format!("cannot use {path}: {}", ended.output.trim()));
     }
     let found = ended.success()?;
@@ -313,7 +315,7 @@ impl Actions for Mount {
                 && let Some((_, number)) = &self.device
             {
                 let signal = if retry_window.left() > retry_window.limit / 2 { "SIGTERM" } else { "SIGKILL" };
-                let _ = runner.output(&[child::HOLDERS, &number.to_string(), signal]);
+                let _ = runner.output(&[tasks::HOLDERS, &number.to_string(), signal]);
             }
         }
         Ok(())
@@ -336,12 +338,12 @@ impl Actions for Mount {
     fn check(&self, runner: &Runner, check: Check) -> StepResult {
         self.quick_check(runner)?;
         if check.depth >= 10 {
-            let mut words = vec![child::READ, &self.point];
+            let mut words = vec![tasks::READ, &self.point];
             words.extend(self.device.iter().map(|(path, _)| path.as_str()));
             runner.output(&words)?;
         }
         if check.depth >= 20 && !self.options().any(|option| option == "ro") {
-            runner.output(&[child::WRITE, &self.point])?;
+            runner.output(&[tasks::WRITE, &self.point])?;
         }
         Ok(())
     }

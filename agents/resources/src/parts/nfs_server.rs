@@ -5,10 +5,10 @@
 //! `nfsdcld`. A daemon that survives a stop keeps the disk busy, and one that predates a start keeps writing the list
 //! to this host's own disk. So Belay stops it before both actions. The same goes for `fsidd` of newer nfs-utils.
 
-use crate::StepResult;
 use crate::host::program::Runner;
-use crate::host::systemd::{self, Unit};
-use crate::host::{mounts, nfsd};
+use crate::host::systemd::Unit;
+use crate::host::{mounts, nfsd, scope};
+use crate::step::StepResult;
 use std::path::Path;
 
 /// The name of the OCF agent.
@@ -46,7 +46,7 @@ pub(super) fn ensure_gone(state_moves: bool) -> StepResult {
 pub(super) fn stop_units(runner: &Runner) -> StepResult {
     let mut active = Vec::new();
     for helper in HELPERS {
-        if systemd::is_there() && !Unit::read(helper, runner)?.is_stopped() {
+        if scope::is_there() && !Unit::read(helper, runner)?.is_stopped() {
             active.push(helper);
         }
     }

@@ -3,12 +3,14 @@
 //! Some agents report a successful stop although the resource is still there. So for well-known agents, Belay also
 //! probes the host itself before it considers the resource gone.
 
-use super::{Actions, StopContext, address, nfs_server, ocf_parameters};
+use super::actions::{Actions, StopContext};
+use super::{address, nfs_server, ocf_parameters};
+use crate::child::tasks;
 use crate::host::events::Topic;
 use crate::host::program::{Ended, Program, Role, Runner};
 use crate::host::{mounts, nfsd};
-use crate::unmanaged::HostSnapshot;
-use crate::{StepResult, child};
+use crate::host_snapshot::HostSnapshot;
+use crate::step::StepResult;
 use belay_proto::text::command;
 use belay_proto::tree::{self, Check, Claim, ResourceKind};
 use belay_system::mounts::unescape;
@@ -150,7 +152,7 @@ impl Ocf {
             return Err(format!("{found}; unmount it"));
         }
         match mounts::find_device(self.parameter("device"), runner)? {
-            Some((path, _)) if context.started && runner.output(&[child::HELD, &path])?.trim() == "held" => {
+            Some((path, _)) if context.started && runner.output(&[tasks::HELD, &path])?.trim() == "held" => {
                 Err(format!(
                     "{path} is still in use, probably in another mount namespace; stop the processes in that namespace"
                 ))

@@ -4,10 +4,12 @@
 //! failed one, which can get the host fenced. Ignoring `status` would miss a daemon that has really survived. So the
 //! agent learns for each script whether its `status` can be trusted (`Trust`).
 
-use super::{Actions, StopContext};
+use super::actions::{Actions, StopContext};
+use crate::child::tasks;
 use crate::host::program::{Ended, Program, Role, Runner};
-use crate::host::systemd;
-use crate::{StepResult, child, log};
+use crate::host::{scope, systemd};
+use crate::log;
+use crate::step::StepResult;
 use belay_proto::text::command;
 use belay_proto::tree::Check;
 use belay_system::lock;
@@ -53,7 +55,7 @@ fn trust_by_file() -> MutexGuard<'static, BTreeMap<String, Trust>> {
 /// The name that systemd would give the unit of a script in `/etc/init.d`.
 pub(crate) fn unit_name(file: &str) -> Option<String> {
     let name = file.strip_prefix("/etc/init.d/").or_else(|| file.strip_prefix("/etc/rc.d/init.d/"))?;
-    systemd::is_there().then(|| format!("{}.service", name.trim_end_matches(".sh")))
+    scope::is_there().then(|| format!("{}.service", name.trim_end_matches(".sh")))
 }
 
 /// The native unit that replaces an init script, if there is one. A unit that systemd has generated from the script
@@ -205,7 +207,7 @@ impl Actions for Script {
     fn describe_if_unmanaged(&self, runner: &Runner) -> Option<String> {
         // This probe runs as root on all hosts, even those that are not meant for the service, so run only a script
         // that root alone can change.
-        runner.output(&[child::ONLY_ROOT_WRITES, &self.file]).ok()?;
+        runner.output(&[tasks::ONLY_ROOT_WRITES, &self.file]).ok()?;
         let (file, stop) = (&self.file, command(&[&self.file, "stop"]));
         (self.status(runner) == Some(0)).then(|| {
             format!(

@@ -1,11 +1,12 @@
 //! A systemd unit.
 
-use super::{Actions, LEFTOVERS_END_WITHIN, Part, StopContext, unit_members};
+use super::actions::{Actions, LEFTOVERS_END_WITHIN, Spared, StopContext};
+use super::unit_members;
 use crate::host::events::Topic;
-use crate::host::processes;
 use crate::host::program::{Program, Runner};
-use crate::host::systemd;
-use crate::{StepResult, log};
+use crate::host::{processes, systemd};
+use crate::log;
+use crate::step::StepResult;
 use belay_proto::text::command;
 use belay_system::process::Stat;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,7 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unit {
     /// Its primary name. D-Bus signals are not sent for aliases.
-    name: String,
+    pub(crate) name: String,
     /// Whether systemd orders it after `belayd`. It then cannot be made to stop after `belayd` at shutdown, because
     /// that would be an ordering cycle.
     follows_belayd: bool,
@@ -82,7 +83,7 @@ pub(crate) fn names_here(names: &[String], runner: &Runner) -> Vec<String> {
 fn own_members(unit: &systemd::Unit, context: StopContext, runner: &Runner) -> StepResult<Vec<systemd::Unit>> {
     let mut members = unit_members::of(unit, runner)?;
     members
-        .retain(|member| !context.others.iter().any(|it| matches!(it, Part::Unit(it) if it.name == member.get("Id"))));
+        .retain(|member| !context.others.iter().any(|it| matches!(it, Spared::Unit(name) if name == member.get("Id"))));
     Ok(members)
 }
 

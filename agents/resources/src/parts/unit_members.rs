@@ -3,9 +3,9 @@
 //! These four types have no processes of their own, and systemd reports them as stopped without waiting for their
 //! members. So the agent has to stop and check the members itself.
 
-use crate::StepResult;
 use crate::host::program::Runner;
 use crate::host::systemd::Unit;
+use crate::step::StepResult;
 use std::collections::BTreeSet;
 
 fn has_type(name: &str, types: &[&str]) -> bool {

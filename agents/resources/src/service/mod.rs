@@ -1,63 +1,38 @@
 //! The worker thread of each service, which carries out its orders one at a time and owns its record and its monitors.
 
+pub(crate) mod locks;
 mod monitor;
 mod orders;
+pub(crate) mod queue;
 pub(crate) mod record;
+mod state;
 mod steps;
 
-pub(crate) use steps::PartLocks;
-
-use crate::server::Reply;
-use crate::{Agent, StepResult, lock, log, unmanaged};
+use crate::agent::Agent;
+use crate::reply::Reply;
+use crate::{log, unmanaged};
 use belay_proto::resources::{Answer, Call, RECORDS};
-use belay_proto::time::Span;
-use belay_system::Waker;
+use belay_system::{Waker, lock};
 use monitor::Monitor;
 use nix::time::{ClockId, clock_gettime};
-use record::{Record, Stage};
+use queue::Queue;
+use record::Record;
+use state::Service;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 use std::{fs, io};
 
 /// The interval at which the *remains* of a service are probed: the resources that a failed or interrupted order has
 /// left.
 const PROBE_REMAINS_EVERY: Duration = Duration::from_secs(3);
-/// The timeout of an action for which none is configured.
-const DEFAULT_LIMIT: Duration = Duration::from_secs(120);
-
-/// The queues of the worker threads, by service.
-#[derive(Default)]
-pub(crate) struct Queues(Mutex<BTreeMap<String, Queue>>);
-
-struct Queue {
-    calls: mpsc::Sender<(Call, Reply)>,
-    /// Cancels a probe of remains in progress, so that it does not delay a new order.
-    has_calls: Arc<Waker>,
-}
-
-struct Service {
-    agent: Arc<Agent>,
-    name: String,
-    /// Whether the service has a record. Otherwise `record` is empty.
-    is_recorded: bool,
-    record: Record,
-    /// By resource.
-    monitors: BTreeMap<String, Monitor>,
-    /// Set during a test: the errors of stops that failed although their resources are gone.
-    unclean_stops: Option<Vec<String>>,
-}
 
 /// Whether the deadline for beginning a call has passed. The daemon checked quorum when it sent the call, and that
 /// check may be stale by now.
 pub(crate) fn is_late(begin_by_ms: Option<u64>) -> bool {
     let now_ms = clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(u128::MAX, |now| Duration::from(now).as_millis());
     begin_by_ms.is_some_and(|limit| now_ms > u128::from(limit))
-}
-
-fn limit(span: Span) -> Duration {
-    if span.is_zero() { DEFAULT_LIMIT } else { Duration::from_millis(span.0) }
 }
 
 /// Recovers the services from the records of the previous agent.
@@ -135,38 +110,6 @@ impl Service {
             }
             reply.send(outcome.map_or_else(Answer::Failed, |()| Answer::Done));
         }
-    }
-
-    fn is_running(&self) -> bool {
-        self.is_recorded && self.record.stage == Stage::Running
-    }
-
-    fn has_remains(&self) -> bool {
-        matches!(self.record.stage, Stage::Remains(_) | Stage::Damaged(_))
-    }
-
-    /// Writes the record and publishes it. After an error, a start must abort, because the next agent would not know
-    /// what to stop. A stop continues.
-    fn save(&mut self) -> StepResult {
-        self.is_recorded = true;
-        let written = self.record.write(&self.agent.folder, &self.name);
-        self.agent.status.set_record(&self.name, Some(&self.record));
-        written.map_err(|error| format!("cannot write to {}: {error}", self.agent.folder.display()))
-    }
-
-    fn set_stage(&mut self, stage: Stage) -> StepResult {
-        self.record.stage = stage;
-        self.save()
-    }
-
-    fn drop_record(&mut self) {
-        let path = record::path(&self.agent.folder, &self.name);
-        if let Some(error) = fs::remove_file(&path).err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
-            log::warn(format_args!("cannot remove {}: {error}", path.display()));
-        }
-        (self.is_recorded, self.record, self.unclean_stops) = (false, Record::default(), None);
-        self.agent.status.set_record(&self.name, None);
-        self.agent.programs_changed.wake();
     }
 
     /// Starts and stops monitors, so that exactly the resources that should be running have one.

@@ -11,12 +11,13 @@
 //!
 //! A failed resource is rechecked every `AGAIN_AFTER`, at the depth that failed, until that check succeeds.
 
-use super::limit;
 use super::record::RecordedPart;
+use crate::agent::Agent;
 use crate::host::program::Runner;
 use crate::host::wait;
+use crate::log;
 use crate::parts::Part;
-use crate::{Agent, StepResult, log};
+use crate::step::{StepResult, limit};
 use belay_proto::time::Span;
 use belay_proto::tree::{Check, Resource};
 use belay_system::Waker;

@@ -5,11 +5,13 @@
 //! daemon takes a missing record as proof that the service is not on this host, so a record is never dropped while it
 //! holds a part.
 
+use super::monitor::Monitor;
 use super::record::{self, Record, Stage};
-use super::{Monitor, Service};
+use super::state::Service;
 use crate::host::program::Runner;
-use crate::unmanaged::{self, HostSnapshot};
-use crate::{StepResult, check, log};
+use crate::host_snapshot::HostSnapshot;
+use crate::step::{self, StepResult};
+use crate::{check, log, unmanaged};
 use belay_proto::resources::Order;
 use belay_proto::tree::ResourceGroup;
 use belay_system::Waker;
@@ -94,7 +96,7 @@ impl Service {
         for resource in tree.resources.iter().filter(|resource| !self.record.held.contains_key(&resource.id)) {
             let Some(claim) = resource.kind.claim() else { continue };
             let own = self.agent.status.mountpoints(&self.name);
-            let runner = Runner::new(&self.agent.folder, "survey", super::limit(resource.start_timeout));
+            let runner = Runner::new(&self.agent.folder, "survey", step::limit(resource.start_timeout));
             if let Some(found) = view.find(&claim, &own, &runner)? {
                 return Err(unmanaged_error(&found));
             }

@@ -6,40 +6,24 @@
 //! Several services can share a part, such as a unit or a shared mount. The records then act as a reference count: the
 //! first service starts the part, and only the last one stops it.
 
+use super::monitor;
 use super::record::RecordedPart;
-use super::{Service, limit, monitor};
+use super::state::Service;
 use crate::host::program::Runner;
-use crate::parts::{Part, StopContext, is_on_mount_of};
-use crate::{StepResult, lock, log};
+use crate::log;
+use crate::parts::actions::{Spared, StopContext};
+use crate::parts::{Part, is_on_mount_of};
+use crate::step::{StepResult, limit};
 use belay_proto::tree::{Claim, Resource, ResourceKind};
 use belay_system::Waker;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
 /// A key in `PartLocks` that is no part's identity. All services take this lock to add a part to their record.
 const RECORDS_LOCK: &str = "the records";
 /// The owner of the programs that resolve a resource into parts, which run before any part has an identity.
 const SEARCH_OWNER: &str = "search";
-
-/// A lock for each part identity, which serialises the starts and stops of services that share a part.
-#[derive(Default)]
-pub(crate) struct PartLocks {
-    taken: Mutex<BTreeSet<String>>,
-    freed: Condvar,
-}
-
-impl PartLocks {
-    fn with<T>(&self, identity: &str, work: impl FnOnce() -> T) -> T {
-        let free = self.freed.wait_while(lock(&self.taken), |taken| taken.contains(identity));
-        free.unwrap_or_else(PoisonError::into_inner).insert(identity.to_owned());
-        let result = work();
-        lock(&self.taken).remove(identity);
-        self.freed.notify_all();
-        result
-    }
-}
 
 /// Gives the daemons of a shared script or OCF resource that has failed its check the chance to exit cleanly, before
 /// the start kills what is left of them.
@@ -130,9 +114,13 @@ impl Service {
         }
     }
 
-    fn mounts_and_units_of_others(&self) -> Vec<Part> {
+    fn mounts_and_units_of_others(&self) -> Vec<Spared> {
         let is_own = |part: &Part| self.record.held.values().flatten().any(|held| held.part == *part);
-        self.agent.status.parts(|part| (matches!(part, Part::Unit(_)) || part.mountpoint().is_some()) && !is_own(part))
+        let spared = |part: &Part| match part {
+            Part::Unit(unit) => Some(Spared::Unit(unit.name.clone())),
+            _ => part.mountpoint().map(|point| Spared::Mountpoint(point.to_owned())),
+        };
+        self.agent.status.parts(|part| spared(part).is_some() && !is_own(part)).iter().filter_map(spared).collect()
     }
 
     /// Adds a part to the record. Fails if an OCF agent would confuse it with another recorded instance, such as two
