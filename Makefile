@@ -32,11 +32,11 @@ check: ## formatting, clippy and all that `cargo test` runs; for each commit, wi
 	@tests/run --check
 test: ## all that `cargo test` runs, the demo, the stores of all releases, and the main scenes on real hosts; installs what is missing
 ## ONLY=lab/fencing: any tests of one part (engine, daemon, lab, sim, …) with this text in their names
-## PIECE='fencing simulator': these pieces of `make test-all`. FAILED=1: the tests that have failed, and have not passed since
+## PIECE='fencing simulator': these pieces. FAILED=1: the tests that have failed, and have not passed since
 # The shell gets ONLY from the environment, because the names of scenes have blanks and quotes.
 	@tests/run $(if $(ONLY),--only "$$ONLY") $(if $(PIECE),--piece $(PIECE)) $(if $(filter-out 0 no,$(FAILED)),--failed) \
 	    $(if $(filter command line,$(origin CI_COMMIT)),--ci $(CI_COMMIT))
-test-all: ## every test and linter. It leaves out those that have passed with the same sources; AGAIN=1 repeats them
+test-all: ## the linters, and the tests that need no other distribution. It leaves out those that have passed with the same sources; AGAIN=1 repeats them
 	@tests/run --all $(if $(filter-out 0 no,$(AGAIN)),--again)
 lint: ## formatting, clippy, links in comments, licences, shellcheck, ansible-lint
 	@packaging/install-prerequisites lints
@@ -86,7 +86,7 @@ fresh-12:
 	@tests/fresh/machine bookworm root 'make demo ONCE=1'
 fresh-13:
 	@tests/fresh/machine trixie newcomer 'make demo ONCE=1 && tests/fresh/varlinkctl'
-distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, and real databases and Samba (CI does not run it)
+distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, cargo install, and real databases and Samba (CI does not run it)
 	@packaging/install-prerequisites test && packaging/install-prerequisites package
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	@$(MAKE) --no-print-directory deb PROFILE=debug
@@ -97,6 +97,7 @@ distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, 
 	tests/fresh/host trixie && tests/fresh/modular
 	tests/lab/linux/make
 	$(LAB) --ignored distributions/
+	tests/run --piece own-twins own-libvirt from-git
 	@$(MAKE) --no-print-directory debian-testing
 debian-testing: TESTING ?= forky
 debian-testing: ## the part of it that finds a Rust on Debian testing, and plays the scenes with libvirt's tools there

@@ -97,9 +97,7 @@ const ROTATING: &[Group] = &[
     Group { reads_documents: true, ..with_hosts("outages", &["tools"], &["lab/outage_"]) },
     with_hosts("guests", &["tools"], &["lab/linux_guests/", "lab/mixed_hardware/", "lab/host_settings/"]),
     Group { reads_documents: true, ..with_hosts("twins", &["tools", "guest-tools"], &["lab/twins/"]) },
-    Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },
-    with_hosts("libvirt-deaths", &["tools"], &["lab/libvirt_deaths/", "lab/own:libvirt_deaths/"]),
-    with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
+    with_hosts("libvirt-deaths", &["tools"], &["lab/libvirt_deaths/"]),
     with_hosts("endure", &["storage"], &["lab/endure_"]),
     with_hosts("storage", &["storage"], &["lab/disk_locks/", "lab/disk_stalls/", "lab/blocklist/"]),
     with_hosts("health", &["tools"], &["lab/host_health/", "lab/hangs/", "lab/standstill/", "lab/lab_network/"]),
@@ -133,6 +131,12 @@ const ROTATING: &[Group] = &[
             ],
         )
     },
+];
+
+/// The pieces that repeat others on another system, or with another way to install. `make distributions` runs them.
+pub const OF_DISTRIBUTIONS: &[Group] = &[
+    Group { reads_documents: true, ..with_hosts("own-twins", &["tools", "guest-tools"], &["lab/own:twins/"]) },
+    with_hosts("own-libvirt", &["tools"], &[LAB_ON_OWN_SYSTEM]),
     Group { reads_documents: true, ..with_hosts("from-git", &["tools"], &["lab/from_git/"]) },
 ];
 
@@ -157,7 +161,16 @@ const STAY_IGNORED: &[&str] = &[
 
 /// All groups, in the order in which a test's name is matched against them.
 pub fn all() -> impl Iterator<Item = &'static Group> {
-    TEST.into_iter().chain([&RUST_LINTS, &OTHER_LINTS, &LIBVIRT_TOOLS]).chain(ROTATING).chain([&SIMULATOR])
+    TEST.into_iter()
+        .chain([&RUST_LINTS, &OTHER_LINTS, &LIBVIRT_TOOLS])
+        .chain(ROTATING)
+        .chain(OF_DISTRIBUTIONS)
+        .chain([&SIMULATOR])
+}
+
+/// `make test-all`.
+pub fn of_test_all() -> impl Iterator<Item = &'static Group> {
+    all().filter(|group| !OF_DISTRIBUTIONS.contains(group))
 }
 
 /// The groups that CI runs for a commit, or `None` if `hash` is not a hash.

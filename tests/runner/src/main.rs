@@ -62,7 +62,7 @@ fn run(arguments: &[&str]) -> Result<bool> {
     ensure!(!results.is_empty(), "no test has such a name");
     results.print_summary();
     if arguments.is_empty() || has("--ci") {
-        let others = groups::all().filter(|group| !selection.has_group(group)).map(|group| group.name);
+        let others = groups::of_test_all().filter(|group| !selection.has_group(group)).map(|group| group.name);
         println!("`make test-all` also runs these pieces: {}.", Vec::from_iter(others).join(" "));
     }
     println!("{}", results.closing_line());
@@ -73,7 +73,7 @@ fn selection(arguments: &[&str], targets: &[Target], folder: &Path) -> Result<Se
     Ok(match arguments {
         [] => Selection::of_groups(groups::TEST),
         ["--check"] => Selection::of_groups(groups::CHECK),
-        ["--all"] | ["--all", "--again"] => Selection::of_groups(groups::all()),
+        ["--all"] | ["--all", "--again"] => Selection::of_groups(groups::of_test_all()),
         ["--ci", commit] => Selection::of_groups(groups::of_commit(commit).context("--ci needs the hash of a commit")?),
         ["--failed"] => Selection::failed(results::failed(folder)),
         ["--piece", names @ ..] => {

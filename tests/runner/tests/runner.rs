@@ -272,7 +272,13 @@ fn ci_reaches_each_piece_with_some_commit() {
     let of_commits = (0..100).flat_map(|number| groups::of_commit(&format!("{number:07x}")).unwrap());
     assert_eq!(
         BTreeSet::from_iter(of_commits.map(|group| group.name)),
-        groups::all().map(|group| group.name).collect()
+        groups::of_test_all().map(|group| group.name).collect()
     );
     assert_eq!(groups::of_commit("no hash"), None);
+}
+
+#[test]
+fn make_distributions_runs_the_pieces_that_test_all_leaves_out() {
+    let names = Vec::from_iter(groups::OF_DISTRIBUTIONS.iter().map(|group| group.name));
+    assert!(include_str!("../../../Makefile").contains(&format!("\ttests/run --piece {}\n", names.join(" "))));
 }
