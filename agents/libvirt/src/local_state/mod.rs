@@ -212,12 +212,13 @@ impl LocalStateFiles {
         let variables = domain.nvram.as_ref().map(|_| (Part::Variables, self.folders.variables(&domain)));
         let tpm = self.folders.tpm(&domain).map(|location| (Part::Tpm, location));
         let locations: BTreeMap<Part, PathBuf> = variables.into_iter().chain(tpm).collect();
-        let known = self.known(name);
-        let mut known = lock(&known);
+        // Add the watches each time, because they do not survive a replacement of the file. That can hang with the
+        // storage, so do it without the lock, for which the report of the domain's end waits.
         for (part, location) in &locations {
-            // Add the watch each time, because it does not survive a replacement of the file.
             self.watch(location, if *part == Part::Variables { FIRMWARE_QUIET } else { QUIET });
         }
+        let known = self.known(name);
+        let mut known = lock(&known);
         // What was read at another location says nothing about a file that is missing at the new one.
         for part in [Part::Tpm, Part::Variables] {
             if known.locations.get(&part) != locations.get(&part) {
