@@ -202,7 +202,8 @@ impl<'a> OwnDefinition<'a> {
     }
 }
 
-fn writes(context: &Context, name: &str) -> Option<u64> {
+/// A number that grows whenever libvirt saves the definition of a domain.
+pub(super) fn writes(context: &Context, name: &str) -> Option<u64> {
     context.domains.local_state.as_ref()?.writes_of_definition(name)
 }
 

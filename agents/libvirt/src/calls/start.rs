@@ -257,7 +257,9 @@ fn create(
             {
                 context.note_writer.observe(connection.connect(), &live);
             }
-            Ok(booted.inspect(|_| own.report_after_start()))
+            // libvirt keeps a TPM's profile even if the start fails.
+            own.report_after_start();
+            Ok(booted)
         })??,
         Err(error) => Err(error),
     };
@@ -305,7 +307,10 @@ pub(super) fn report_failed_start(context: &Context, name: &str, xml: &str, erro
 
 /// Defines the domain, with the newest disks that libvirt knows.
 fn define<'a>(session: &Session<'a>, vm: &Vm<'a>) -> Result<Result<OwnDefinition<'a>, Error>, Fault> {
+    /// A program that keeps editing the domain must not hold up its start.
+    const REREADS_MAX: usize = 3;
     let (context, open_call, connect) = (session.context, session.open_call, session.connection.connect());
+    let mut writes = definition::writes(context, vm.name);
     let known = open_call.in_libvirt("reading the definition", || definition::persistent(connect, vm.name))?;
     let (mut xml, known) = match known {
         Ok(known) => (vm.xml.to_owned(), known),
@@ -323,8 +328,17 @@ fn define<'a>(session: &Session<'a>, vm: &Vm<'a>) -> Result<Result<OwnDefinition
         }
     }
     let xml = disks::with_present_chains(&context.paths, &xml).unwrap_or(xml);
-    let before = known.as_ref().map(|(_, before)| before.as_str());
-    open_call.in_libvirt("defining the domain", || OwnDefinition::define(context, connect, vm.name, &xml, before))
+    let mut before = known.map(|(_, before)| before);
+    open_call.in_libvirt("defining the domain", || {
+        // Reading the images can take seconds. An edit in that time is lost unless `before` has it.
+        for _ in 0..REREADS_MAX {
+            if std::mem::replace(&mut writes, definition::writes(context, vm.name)) == writes {
+                break;
+            }
+            before = definition::persistent(connect, vm.name)?.map(|(_, now)| now);
+        }
+        OwnDefinition::define(context, connect, vm.name, &xml, before.as_deref())
+    })
 }
 
 /// Starts the domain and returns its UUID. Unless `resumes` is set, discards a managed save image, whose memory may be

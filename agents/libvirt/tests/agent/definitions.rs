@@ -9,6 +9,7 @@ use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, AgentLine, Answer, CallKind, DomainDefinition, FaultKind};
 use belay_proto::entry::GoneReason;
 use belay_proto::local_state::LocalState;
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -106,6 +107,35 @@ fn an_edit_during_a_call_is_not_reported_as_part_of_the_agents_own_definition() 
         assert!(read(&mut agent).persistent.is_some_and(|text| text.contains("shop")), "{sign}");
         assert!(!own_definition(&agent).contains("shop"), "{sign}");
         agent.call(stop("web1", 0, true)).expect("it stops");
+    }
+}
+
+#[test]
+fn an_edit_before_any_step_of_a_start_is_kept_or_reported() {
+    let hypervisor = Embedded::new();
+    let host = Host::new(&hypervisor, "belay-a");
+    let mut agent = host.agent();
+    let xml = |memory: &str| DefinitionText::from(hypervisor.definition("web1", Guest::Idle).replace(">32<", memory));
+    let is_replaced = || host.virsh(&["dumpxml", "web1"]).contains(">65536<");
+    for step in 1.. {
+        define(&mut agent, &xml(">32<"));
+        let start = CallKind::Start { name: "web1".into(), xml: xml(">64<"), local_state: LocalState::default() };
+        let (title, turns, was_replaced) = (format!("edit-{step}."), Cell::new(0), Cell::new(false));
+        let has_arrived = || {
+            turns.set(turns.get() + 1);
+            was_replaced.set(is_replaced());
+            was_replaced.get() || turns.get() == step
+        };
+        let edit = || drop(host.virsh(&["desc", "web1", "--config", "--title", &title]));
+        let id = host.interrupt(&mut agent, |agent| agent.send(start, PATIENCE), has_arrived, edit);
+        agent.answer(id).expect("it starts");
+        let is_kept = read(&mut agent).persistent.is_some_and(|text| text.contains(&title));
+        let has_edit = |event| matches!(event, AgentEvent::Replaced { before, .. } if before.contains(&title));
+        assert!(is_kept || agent.events().into_iter().any(has_edit), "{title} is lost");
+        agent.call(stop("web1", 0, true)).expect("it stops");
+        if was_replaced.get() {
+            break;
+        }
     }
 }
 

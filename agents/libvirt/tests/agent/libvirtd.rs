@@ -24,6 +24,12 @@ pub(crate) struct Host {
     daemon: Option<Child>,
 }
 
+/// Whether no thread of a process is running or waiting for a CPU.
+fn is_idle(pid: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
+    threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok()).all(|stat| !stat.contains(") R "))
+}
+
 impl Host {
     pub(crate) fn new(hypervisor: &Embedded, name: &str) -> Self {
         let dir = hypervisor.dir().join(name);
@@ -114,6 +120,7 @@ impl Host {
             self.signal("STOP");
             kill(pid, "CONT");
             thread::sleep(Duration::from_millis(20));
+            wait_until("end of the agent's turn", || is_idle(pid));
             kill(pid, "STOP");
             self.signal("CONT");
             has_arrived()
