@@ -2,8 +2,8 @@
 //! cluster's back, such as an enabled unit or `/etc/fstab`. It changes nothing.
 
 use crate::agent::Agent;
+use crate::host::PATH;
 use crate::host::program::Runner;
-use crate::host::scope::PATH;
 use crate::host::{mounts, nfsd, systemd};
 use crate::parts::{address, drbd, is_on_mount_of, mount, nfs_server, ocf, script, unit};
 use crate::unmanaged_programs;

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 /// A lazily read snapshot of the host's addresses and mounts.
 #[derive(Default)]
 pub(crate) struct HostSnapshot {
-    pub(crate) network: OnceCell<StepResult<Network>>,
-    pub(crate) mounts: OnceCell<StepResult<Mounts>>,
+    network: OnceCell<StepResult<Network>>,
+    mounts: OnceCell<StepResult<Mounts>>,
 }
 
 impl HostSnapshot {

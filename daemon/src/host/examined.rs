@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The timeout of one program, within the 20 s that a whole check has.
 pub(super) const PROGRAM_LIMIT: Duration = Duration::from_secs(8);
 
-pub(super) const CONFIRM_AFTER: Duration = Duration::from_secs(6);
+const CONFIRM_AFTER: Duration = Duration::from_secs(6);
 
 /// What the checks need from the configuration.
 #[derive(Clone, Copy, Debug, Default)]

@@ -129,4 +129,5 @@ pub(super) struct Pinged {
     pub(super) echo: Option<(NodeId, String)>,
 }
 
+/// A VM, and the number and the text of a version of its definition.
 pub(super) type Definition = (ServiceName, u64, DefinitionText);

@@ -32,7 +32,7 @@ pub(super) fn check_text(conn: &Connection, file: &Path, json: &str) -> Result<(
     serde_json::from_str(json).map_or(Ok(()), |Head { protocol }| check_protocol(conn, file, protocol))
 }
 
-pub(super) fn refusal(conn: &Connection, file: &Path, format: String) -> StoreError {
+fn refusal(conn: &Connection, file: &Path, format: String) -> StoreError {
     let version = schema::meta(conn, file, VERSION).ok().flatten();
     let version = version.map_or_else(|| "that version".to_owned(), |version| format!("Belay {version}"));
     StoreError::Newer { file: file.to_owned(), format, version }

@@ -26,7 +26,7 @@ const ENABLE: i32 = 2;
 
 /// How long members need after a membership change until they can feed again: they must synchronise their states and
 /// exchange two heartbeats.
-pub(super) const FEEDS_AGAIN_WITHIN: Duration = Duration::from_secs(2);
+const FEEDS_AGAIN_WITHIN: Duration = Duration::from_secs(2);
 
 /// The timeout that the device should have, in whole seconds.
 #[derive(Clone, Copy, Debug)]

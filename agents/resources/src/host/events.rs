@@ -1,7 +1,7 @@
 //! Wakes threads when addresses, links, mounts or systemd units change. An event carries no data; it only tells the
 //! listener to probe again.
 
-use super::scope;
+use super::has_systemd;
 use crate::log;
 use belay_system::{Waker, bus, lock};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -41,7 +41,7 @@ impl Events {
         let events = Self::default();
         let (of_kernel, of_systemd) = (events.clone(), events.clone());
         std::thread::spawn(move || of_kernel.follow_kernel(&netlink, &mounts));
-        if scope::is_there() {
+        if has_systemd() {
             std::thread::spawn(move || of_systemd.follow_systemd());
         }
         Ok(events)

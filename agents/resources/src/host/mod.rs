@@ -17,6 +17,13 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::os::fd::BorrowedFd;
 use std::time::Instant;
 
+/// The search path of the programs that the agent runs.
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+pub(crate) fn has_systemd() -> bool {
+    sd_notify::booted().unwrap_or(false)
+}
+
 /// Waits until a descriptor is readable, and returns the position of the first such one. Returns `None` at the
 /// deadline.
 pub(crate) fn wait(descriptors: &[BorrowedFd], deadline: Option<Instant>) -> Option<usize> {

@@ -4,8 +4,7 @@
 //! the pipe is then handed to a `cat`, which discards the output and outlives the agent. The journal cannot be the
 //! reader, because the output may contain passwords.
 
-use super::scope::{self, PATH};
-use super::wait;
+use super::{PATH, scope, wait};
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;

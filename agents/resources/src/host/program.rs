@@ -5,8 +5,7 @@
 
 use super::group::{KEPT, NOTES, ProcessGroup, STUCK};
 use super::output::{KEPT_MAX, Output};
-use super::scope::{self, PATH};
-use super::{processes, wait};
+use super::{PATH, has_systemd, processes, scope, wait};
 use crate::child::tasks;
 use crate::step::StepResult;
 use belay_proto::hash;
@@ -217,7 +216,7 @@ impl<'a> Runner<'a> {
                 if is_cancelled { "was cancelled".to_owned() } else { format!("did not end within {:?}", self.limit) };
             return Err(format!("{title} {end}{stuck}"));
         };
-        let scope = (program.role == Role::Start && scope::is_there()).then(|| format!("belay-output-{number}.scope"));
+        let scope = (program.role == Role::Start && has_systemd()).then(|| format!("belay-output-{number}.scope"));
         let output = output.finish(scope.as_deref());
         // Without a note, this status comes from the child mode itself, which failed before it ran the program.
         if status.code() == Some(tasks::FAILED.into()) && !group.is_registered() {
@@ -254,7 +253,7 @@ impl<'a> Runner<'a> {
 )]
 fn spawn(program: &Program, group: &ProcessGroup, number: &str) -> io::Result<(Child, Output)> {
     let (output, writer) = Output::new()?;
-    let has_scope = program.role != Role::Unscoped && scope::is_there();
+    let has_scope = program.role != Role::Unscoped && has_systemd();
     let scope = if has_scope { format!("belay-resource-{number}.scope") } else { String::new() };
     let mut command = Command::new("/proc/self/exe");
     command

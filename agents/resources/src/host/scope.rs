@@ -1,11 +1,5 @@
 //! Runs a program in a scope of systemd, outside the agent's own unit.
 
-pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
-pub(crate) fn is_there() -> bool {
-    sd_notify::booted().unwrap_or(false)
-}
-
 /// The `systemd-run` prefix that runs a command in a new scope. With `outlives_belayd`, the scope is stopped after
 /// `belayd` at shutdown.
 pub(crate) fn in_scope(scope: &str, title: &str, outlives_belayd: bool) -> Vec<String> {

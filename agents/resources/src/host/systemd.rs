@@ -2,8 +2,8 @@
 //!
 //! It uses `systemctl`, which reaches systemd without D-Bus. D-Bus may already be gone during a shutdown.
 
+use super::has_systemd;
 use super::program::Runner;
-use super::scope::is_there;
 use crate::log;
 use crate::step::StepResult;
 use belay_proto::text::word;
@@ -25,7 +25,7 @@ pub(crate) struct Unit(BTreeMap<String, String>);
 
 impl Unit {
     pub(crate) fn read(name: &str, runner: &Runner) -> StepResult<Self> {
-        if !is_there() {
+        if !has_systemd() {
             return Err(format!("{name} needs systemd, which does not run on this host"));
         }
         let mut attempts = 0;
@@ -79,7 +79,7 @@ pub(crate) fn is_shutting_down(runner: &Runner) -> bool {
 /// needs no `daemon-reload`. It is created in the background, so it does not delay the start of the resource.
 pub(crate) fn stop_after_belayd(unit: &str, runner: &Runner) {
     let ordering_unit = format!("belay-keeps-{}.service", unit.replace('@', "_"));
-    if !is_there() || Path::new("/run/systemd/transient").join(&ordering_unit).exists() {
+    if !has_systemd() || Path::new("/run/systemd/transient").join(&ordering_unit).exists() {
         return;
     }
     let (unit, runner) = (unit.to_owned(), runner.in_background(Duration::from_secs(60)));

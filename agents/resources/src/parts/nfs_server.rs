@@ -5,9 +5,10 @@
 //! `nfsdcld`. A daemon that survives a stop keeps the disk busy, and one that predates a start keeps writing the list
 //! to this host's own disk. So Belay stops it before both actions. The same goes for `fsidd` of newer nfs-utils.
 
+use crate::host::has_systemd;
 use crate::host::program::Runner;
 use crate::host::systemd::Unit;
-use crate::host::{mounts, nfsd, scope};
+use crate::host::{mounts, nfsd};
 use crate::step::StepResult;
 use std::path::Path;
 
@@ -46,7 +47,7 @@ pub(super) fn ensure_gone(state_moves: bool) -> StepResult {
 pub(super) fn stop_units(runner: &Runner) -> StepResult {
     let mut active = Vec::new();
     for helper in HELPERS {
-        if scope::is_there() && !Unit::read(helper, runner)?.is_stopped() {
+        if has_systemd() && !Unit::read(helper, runner)?.is_stopped() {
             active.push(helper);
         }
     }

@@ -6,8 +6,9 @@
 
 use super::actions::{Actions, StopContext};
 use crate::child::tasks;
+use crate::host::has_systemd;
 use crate::host::program::{Ended, Program, Role, Runner};
-use crate::host::{scope, systemd};
+use crate::host::systemd;
 use crate::log;
 use crate::step::StepResult;
 use belay_proto::text::command;
@@ -55,7 +56,7 @@ fn trust_by_file() -> MutexGuard<'static, BTreeMap<String, Trust>> {
 /// The name that systemd would give the unit of a script in `/etc/init.d`.
 pub(crate) fn unit_name(file: &str) -> Option<String> {
     let name = file.strip_prefix("/etc/init.d/").or_else(|| file.strip_prefix("/etc/rc.d/init.d/"))?;
-    scope::is_there().then(|| format!("{}.service", name.trim_end_matches(".sh")))
+    has_systemd().then(|| format!("{}.service", name.trim_end_matches(".sh")))
 }
 
 /// The native unit that replaces an init script, if there is one. A unit that systemd has generated from the script

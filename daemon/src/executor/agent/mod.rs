@@ -19,16 +19,16 @@ mod client;
 #[doc(hidden)]
 pub mod fuzzing;
 mod lines;
-mod outlet;
 mod process;
 mod secrets;
 mod settings;
+mod state;
 mod supervisor;
 
 pub use belay_driver::vm::{Listing, NoticeKind};
 pub use client::{Agent, Status};
-pub use outlet::Notice;
 pub use settings::AgentSettings;
+pub use state::Notice;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -5,9 +5,9 @@
 
 use super::client::{PendingCall, Status, unreachable_fault};
 use super::lines::{LineError, Lines};
-use super::outlet::Supervisor;
 use super::secrets;
 use super::settings::AgentSettings;
+use super::state::Supervisor;
 use belay_driver::vm::NoticeKind;
 use belay_proto::agent::{AGENT_VERSION, AgentEvent, AgentLine, Answer, Call, Fault, FaultKind, MAX_LINE_BYTES};
 use belay_system::secrets::Secrets;

@@ -1,9 +1,9 @@
 //! Keeps one agent running, and restarts it with exponential backoff.
 
 use super::client::{Agent, Status, unreachable_fault};
-use super::outlet::{Notice, Supervisor};
 use super::process::{AgentProcess, End};
 use super::settings::AgentSettings;
+use super::state::{Notice, Supervisor};
 use belay_driver::vm::NoticeKind;
 use std::sync::Arc;
 use std::time::Duration;
