@@ -17,7 +17,7 @@ pub(crate) fn first_configuration(name: &str, host: &HostFacts) -> Result<String
          <clusternodes>\n  </clusternodes>\n  <fencedevices>\n  </fencedevices>\n  \
          <rm migration_uri=\"{TLS_URI}\">\n  </rm>\n</cluster>\n"
     );
-    edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::with_status(2, format!("{error}")))
+    edit::apply(&empty, &edits(&Cluster::default(), host)).map_err(|error| Failure::with_status(2, error))
 }
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ pub(crate) fn connect(socket: &Path) -> Result<(Client, Status), Failure> {
 pub(crate) fn refused(error: ClientError) -> Failure {
     match error {
         ClientError::Refused(refusal @ ControlError::PermissionDenied {}) => {
-            Failure::with_status(Code::Permission.exit_status(), format!("{refusal}"))
+            Failure::with_status(Code::Permission.exit_status(), refusal)
         }
         ClientError::Refused(ControlError::NoSuchService { name }) => {
             no_service(&format!("service {name} does not exist; list the services with: belay status"))

@@ -82,6 +82,7 @@ fn a_host_that_is_off_has_one_alarm_for_people_and_both_for_programs() {
     let world = TestCluster::new(Script::new(status));
     let text = run(world.socket(), 80, "belay status").out;
     assert!(text.contains("attention\n  ! [host-missing] a\n  ! [host-stays-off] b\n  More"), "{text}");
-    assert_eq!(details(&world).as_array().unwrap().len(), 3);
+    let status: Value = serde_json::from_str(&run(world.socket(), 80, "belay status --json").out).unwrap();
+    assert_eq!(status["alarms"], json!(["a", "b", "b"]));
     assert!(run(world.socket(), 80, "belay metrics").out.contains("belay_alarms_by_name{name=\"host-missing\"} 2"));
 }

@@ -153,7 +153,8 @@ fn a_password_is_the_same_from_each_editor() {
     }
     assert_eq!(password(b"fence\nsecret\n"), Err(NoPassword::Lines(2)));
     assert_eq!(password(b"a\0b\0"), Err(NoPassword::Invisible));
-    assert!(password(b"s\xe9cret").unwrap_err().to_string().starts_with("line 1 is not UTF-8 text: convert the file"));
+    let refusal = "line 1 is not UTF-8 text: convert the file, for example with: iconv -f WINDOWS-1252 -t UTF-8";
+    assert_eq!(password(b"s\xe9cret").unwrap_err().to_string(), refusal);
 }
 
 #[test]

@@ -133,8 +133,8 @@ fn add(
     console: &mut Console,
 ) -> Result<u8, Failure> {
     let name = name.strip_prefix("service:").unwrap_or(name);
-    let service = ServiceName::of_kind(ServiceName::RESOURCE_GROUP, name)
-        .map_err(|error| Failure::with_status(2, format!("{error}")))?;
+    let service =
+        ServiceName::of_kind(ServiceName::RESOURCE_GROUP, name).map_err(|error| Failure::with_status(2, error))?;
     if !protocol_in_force(socket)?.has(FeatureGate::ServicesRun) {
         let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
                     are older with: belay status";
