@@ -36,7 +36,7 @@ test: ## all that `cargo test` runs, the demo, the stores of all releases, and t
 # The shell gets ONLY from the environment, because the names of scenes have blanks and quotes.
 	@tests/run $(if $(ONLY),--only "$$ONLY") $(if $(PIECE),--piece $(PIECE)) $(if $(filter-out 0 no,$(FAILED)),--failed) \
 	    $(if $(filter command line,$(origin CI_COMMIT)),--ci $(CI_COMMIT))
-test-all: ## the linters, and the tests that need no other distribution. It leaves out those that have passed with the same sources; AGAIN=1 repeats them
+test-all: ## the linters, and all pieces except those of `make distributions`. It leaves out those that have passed with the same sources; AGAIN=1 repeats them
 	@tests/run --all $(if $(filter-out 0 no,$(AGAIN)),--again)
 lint: ## formatting, clippy, links in comments, licences, shellcheck, ansible-lint
 	@packaging/install-prerequisites lints

@@ -47,7 +47,7 @@ impl Protocol {
     pub const V0_6: Self = Self(15);
     /// The newest one that this build knows.
     pub const NEWEST: Self = Self::V0_6;
-    /// The newest one of each release: 0.1.0 to 0.5.0. A cluster can be upgraded from each of them.
+    /// The newest one of each release: 0.1.0 to 0.5.0. A store may have any of them.
     pub const RELEASES: [Self; 5] = [Self::FIRST, Self::SERVICES, Self::V0_3, Self::V0_4, Self::V0_5];
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::RELEASES[Self::RELEASES.len() - 1];
