@@ -59,12 +59,11 @@ sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000
 ## LASTING=libvirt: this stays broken on a host after the faults; another word lists the choices
 ## PROTOCOL=12: the hosts know no newer protocol. LONG_QUEUES=1: each host starts and migrates one VM at a time
 ## SEED=42: one of them. TRACE=1: line by line. CUT=…: without the parts that the shrinker names
-## TEST_BUILD=1: the simulator as `make test` builds it, in which each seed takes another course
 ## SCENARIO=FILE: one scenario of tests/data/scenarios, with all that happens in it
 ifdef SCENARIO
 	$(CARGO) run --locked --package belay-sim -- --trace $(addprefix --scenario ,$(SCENARIO))
 else
-	$(CARGO) run --quiet --locked --profile sim --package belay-sim $(if $(filter-out 0 no,$(TEST_BUILD)),--features mutants) -- \
+	$(CARGO) run --quiet --locked --profile sim --package belay-sim --features mutants -- \
 	    --steps $(STEPS) $(addprefix --hosts ,$(HOSTS)) $(addprefix --lasting ,$(LASTING)) \
 	    $(if $(filter-out 0 no,$(DEFINITIONS)),--definitions) $(if $(filter-out 0 no,$(SERVICES)),--services) $(if $(filter-out 0 no,$(WITNESS)),--witness) \
 	    $(if $(filter-out 0 no,$(FABRIC_FENCING)),--fabric-fencing) \

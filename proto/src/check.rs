@@ -98,9 +98,6 @@ pub enum FindingKind {
     SharedPort,
     /// QEMU ignores the flushes of a disk, so the loss of the host loses writes that the guest believes to be stored.
     UnsafeCache,
-    /// A kind that older builds do not know.
-    #[cfg(feature = "next-protocol")]
-    Next,
 }
 
 impl FindingKind {
@@ -210,7 +207,6 @@ crate::since! {
         V0_3: AfterBoot;
         V0_4: StorageSetting, StorageLock, SkippedProgram, HugePages, ForwardDelay, ShutdownDelay, WatchdogDriver;
         V0_5: FailedStart, Unverifiable, SharedPort, UnsafeCache;
-        NEXT: #[cfg(feature = "next-protocol")] Next;
     }
     struct Found { FIRST: finding, vms; SERVICES: services; }
 }

@@ -354,9 +354,6 @@ pub enum EntryPayload {
     Witness(crate::witness::Report),
     /// Only advances the cluster time, so that timeouts expire in an idle cluster.
     Tick,
-    /// For upgrade tests: a kind of entry that older builds do not know.
-    #[cfg(feature = "next-protocol")]
-    Greeting,
 }
 
 /// The name of a domain: what runs for a service, as its hypervisor or agent calls it. For a VM it is the libvirt

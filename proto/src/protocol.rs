@@ -51,9 +51,6 @@ impl Protocol {
     pub const RELEASES: [Self; 5] = [Self::FIRST, Self::SERVICES, Self::V0_3, Self::V0_4, Self::V0_5];
     /// The newest one of the last release.
     pub const RELEASED: Self = Self::RELEASES[Self::RELEASES.len() - 1];
-    /// Only builds for tests know it.
-    #[cfg(feature = "next-protocol")]
-    pub const NEXT: Self = Self(16);
 
     /// Whether members with this protocol can read all of a value.
     #[must_use]
@@ -95,12 +92,7 @@ impl Software {
     /// The build that contains this code.
     #[must_use]
     pub fn this_build() -> Self {
-        let version = env!("CARGO_PKG_VERSION").to_owned();
-        #[cfg(feature = "next-protocol")]
-        let (version, newest) = (version + "+next", Protocol::NEXT);
-        #[cfg(not(feature = "next-protocol"))]
-        let newest = Protocol::NEWEST;
-        Self { version, oldest: Protocol::FIRST, newest }
+        Self { version: env!("CARGO_PKG_VERSION").to_owned(), oldest: Protocol::FIRST, newest: Protocol::NEWEST }
     }
 
     /// A placeholder for the first release, which had no protocols. A host's record has it until a newer daemon joins

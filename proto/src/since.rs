@@ -54,45 +54,45 @@ macro_rules! since {
     ($($kind:ident $name:ident $parts:tt)*) => { $($crate::since!(@$kind $name $parts);)* };
     (@struct $name:ident {
         $first:ident: $($field:ident),+;
-        $($later:ident: $($(#[$only:meta])? $new:ident),+;)*
+        $($later:ident: $($new:ident),+;)*
         $([skipped: $($skipped:ident),+])?
     }) => {
         $crate::since!(@arms $name {
-            Self { $($field,)+ $($($(#[$only])? $new,)+)* $($($skipped: _,)+)? }
-                => $first [$($field)+] [$($($(#[$only])? $later $new)+)*]
+            Self { $($field,)+ $($($new,)+)* $($($skipped: _,)+)? }
+                => $first [$($field)+] [$($($later $new)+)*]
         });
     };
     (@enum $name:ident {
         $($first:ident: $(
-            $(#[$only:meta])? $variant:ident
+            $variant:ident
             $(($inner:ident))?
             $({ $($field:ident),* $(; $later:ident: $($new:ident),+)* })?
         ),+;)+
     }) => {
         $crate::since!(@arms $name $($({
-            $(#[$only])? Self::$variant $(($inner))? $({ $($field,)* $($($new,)+)* })?
+            Self::$variant $(($inner))? $({ $($field,)* $($($new,)+)* })?
                 => $first [$($inner)? $($($field)*)?] [$($($($later $new)+)*)?]
         })+)+);
     };
     (@arms $name:ident $({
-        $(#[$only:meta])? $pattern:pat
-            => $first:ident [$($field:ident)*] [$($(#[$only_new:meta])? $later:ident $new:ident)*]
+        $pattern:pat
+            => $first:ident [$($field:ident)*] [$($later:ident $new:ident)*]
     })+) => {
         impl $crate::Since for $name {
             fn since(&self) -> $crate::Protocol {
                 match self {$(
-                    $(#[$only])? $pattern => $crate::Protocol::$first.max($crate::since::newest([
+                    $pattern => $crate::Protocol::$first.max($crate::since::newest([
                         $($crate::Since::since($field),)*
-                        $($(#[$only_new])? $crate::since::of_later_field($new, $crate::Protocol::$later),)*
+                        $($crate::since::of_later_field($new, $crate::Protocol::$later),)*
                     ])),
                 )+}
             }
 
             fn drop_newer_fields(&mut self, _protocol: $crate::Protocol) {
                 match self {$(
-                    $(#[$only])? $pattern => {
+                    $pattern => {
                         $($crate::Since::drop_newer_fields($field, _protocol);)*
-                        $($(#[$only_new])? $crate::since::drop_later_field($new, $crate::Protocol::$later, _protocol);)*
+                        $($crate::since::drop_later_field($new, $crate::Protocol::$later, _protocol);)*
                     }
                 )+}
             }

@@ -196,16 +196,6 @@ fn a_parameter_that_the_installed_agent_does_not_list_is_named_before_the_change
 }
 
 #[test]
-fn a_cluster_with_an_older_protocol_gets_no_service() {
-    let world = TestCluster::new(Script::new(alpha()));
-    fs::create_dir(world.folder.path().join("configurations")).unwrap();
-    fs::write(world.folder.path().join("configurations/7"), CONF).unwrap();
-    let said = run(world.socket(), 80, "belay service add new --systemd nginx --yes");
-    assert!(said.status == 1 && said.err.contains("until all of its hosts have this version"), "{said}");
-    assert!(world.daemon.submitted.lock().unwrap().is_empty());
-}
-
-#[test]
 fn a_name_that_a_vm_and_a_service_have_is_not_guessed() {
     let mut status = alpha();
     status.services.push(service("vm:web", ServiceState::Started, 1, 0));

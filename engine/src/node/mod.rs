@@ -219,10 +219,6 @@ impl Node {
 
         // Periodic messages to the other members.
         replica.acknowledge_from_memory(step);
-        #[cfg(feature = "next-protocol")]
-        if let Some(what) = heartbeat::greeting(replica) {
-            replica.report(step, what);
-        }
         if tasks.heartbeat.beats(step.now) {
             replica.acknowledge(step);
             heartbeat::report_silent_members(replica, step, &mut tasks.in_flight);

@@ -124,10 +124,6 @@ pub struct State {
     checks: Checks,
     #[serde(rename = "renewal", default, skip_serializing_if = "Option::is_none")]
     key_rotation: Option<key_rotation::KeyRotation>,
-    /// The daemon incarnations whose greeting has been applied.
-    #[cfg(feature = "next-protocol")]
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    greeted: BTreeMap<NodeId, belay_proto::Incarnation>,
 }
 
 /// The number of recent terms that `State::rounds` keeps.
@@ -404,6 +400,5 @@ belay_proto::since! {
         LOCAL_STATE: local_state;
         ELECTORATE: outgoing_voters, loss;
         TRUST: key_rotation;
-        NEXT: #[cfg(feature = "next-protocol")] greeted;
     }
 }

@@ -138,8 +138,6 @@ impl State {
             EntryPayload::WallClock { ahead } => self.apply_wall_clock(entry.from, *ahead),
             EntryPayload::Witness(report) => self.apply_witness_report(entry.from, report),
             EntryPayload::Tick => {}
-            #[cfg(feature = "next-protocol")]
-            EntryPayload::Greeting => self.apply_greeting(entry.from),
         }
 
         self.review_witnesses();

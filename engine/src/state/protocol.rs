@@ -75,22 +75,3 @@ impl State {
         }
     }
 }
-
-#[cfg(feature = "next-protocol")]
-impl State {
-    fn run_of(&self, node: belay_proto::NodeId) -> Option<belay_proto::Incarnation> {
-        self.membership.get(node)?.incarnation
-    }
-
-    pub(super) fn apply_greeting(&mut self, from: belay_proto::NodeId) {
-        if let Some(run) = self.run_of(from) {
-            self.greeted.insert(from, run);
-        }
-    }
-
-    /// Whether the greeting of this run of a member's daemon has arrived.
-    #[must_use]
-    pub fn has_greeted(&self, node: belay_proto::NodeId) -> bool {
-        self.run_of(node).as_ref() == self.greeted.get(&node)
-    }
-}

@@ -49,14 +49,14 @@ impl Serialize for ForSimulation<'_> {
         // The pattern has no `..`, so a new field of `State` does not compile until it is added to one of the two
         // lists. A field that serde writes under another key needs that key here too.
         macro_rules! fields {
-            ($($field:ident $(as $key:literal)?),+; without $($(#[$only:meta])? $other:ident),+) => {
-                let State { $($field,)+ $($(#[$only])? $other: _,)+ } = self.0;
+            ($($field:ident $(as $key:literal)?),+; without $($other:ident),+) => {
+                let State { $($field,)+ $($other: _,)+ } = self.0;
                 $(map.serialize_entry([$($key,)? stringify!($field)][0], $field)?;)+
             };
         }
         fields!(
             term, log_hash as "chain", rounds, outgoing_voters as "former_electorates", loss, context, membership, fencing, services, requests, corosync, checks,
-            key_rotation as "renewal"; without definitions, local_state, #[cfg(feature = "next-protocol")] greeted
+            key_rotation as "renewal"; without definitions, local_state
         );
         map.end()
     }

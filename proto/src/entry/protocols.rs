@@ -29,7 +29,6 @@ crate::since! {
             Witness(report);
         V0_5: Edited { vm, version, text, claims }, StartedWith { vm, text }, Nfs(client);
         V0_6: FileRead { vm, text };
-        NEXT: #[cfg(feature = "next-protocol")] Greeting;
     }
     enum Departure { FIRST: Keep, Stop, ShutDown, RingStops; }
     struct View { FIRST: round, ring, term, members, hosts, cannot_follow; V0_4: after_outage; }

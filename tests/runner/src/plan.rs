@@ -21,7 +21,6 @@ const CONSOLE: &str = "build/console";
 const PACKAGES: &str = "build/packages";
 const CONSOLE_PACKAGE: &str = "build/console-package";
 const FROM_GIT: &str = "build/from-git";
-const NEXT: &str = "build/next-protocol";
 const RELEASE_SOURCES: &str = "build/release-sources";
 const RELEASE: &str = "build/release";
 const RELEASED_ENGINE: &str = "build/released-engine";
@@ -39,7 +38,6 @@ const WITH_MESSAGES: &str = "--message-format=json-render-diagnostics";
 
 /// The builds that tests need besides their own, by the prefix of the test's name.
 const NEEDS: &[(&str, &[&str])] = &[
-    ("lab/changes/belayd is upgraded", &[NEXT]),
     ("lab/linux_guests/", &[LINUX_GUEST]),
     ("lab/virt_install/", &[LINUX_GUEST]),
     ("lab/own:virt_install/", &[LINUX_GUEST]),
@@ -110,7 +108,6 @@ pub fn jobs(folder: &Path, targets: &[Target]) -> Vec<Job> {
         job.words.insert(0, folder.join(program).to_string_lossy().into_owned());
         job
     };
-    let next = format!("cargo build {WORKSPACE} --example belayd-next --features belayd/next-protocol");
     // The mutants are compiled in, but inactive unless a test enables one.
     let mut simulator = "test --no-run --locked --profile sim --package belay-sim --features mutants".to_owned();
     let optimised = targets.iter().filter(|target| target.is_made_by(SIMULATOR));
@@ -147,8 +144,7 @@ pub fn jobs(folder: &Path, targets: &[Target]) -> Vec<Job> {
         let options = format!("test --no-run {WORKSPACE} --test {}", target.program);
         jobs.push(tests(&target.own_build(), Lane::Cargo, &[PROGRAMS], &options));
     }
-    // These two hold cargo's lock for minutes, and only one suite waits for them, so they come last.
-    jobs.push(build(NEXT, Lane::Cargo, &[PROGRAMS], &next));
+    // These two hold cargo's lock for minutes, and nothing waits for them, so they come last.
     jobs.push(test("lints/clippy", Lane::Cargo, &[PROGRAMS], clippy));
     jobs.push(test("lints/comments", Lane::Cargo, &[PROGRAMS], "make --silent doc"));
     // With the default token timeout, a host would be fenced if the other tests delayed its daemon for a second.

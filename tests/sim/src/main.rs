@@ -337,7 +337,6 @@ fn make_variables(options: &Options) -> String {
         options.host_health.then(|| "HOST_HEALTH=1".to_owned()),
         options.long_queues.then(|| "LONG_QUEUES=1".to_owned()),
         // This feature adds a protocol, which changes the course of every seed.
-        cfg!(feature = "mutants").then(|| "TEST_BUILD=1".to_owned()),
     ];
     Vec::from_iter(variables.into_iter().flatten()).join(" ")
 }

@@ -1,5 +1,4 @@
-//! A cluster whose hosts are upgraded one after the other. The newer build has a kind of entry that the older one does
-//! not know.
+//! A cluster whose hosts are upgraded one after the other.
 
 #![allow(clippy::unwrap_used)] // The tests' own functions stop a test that cannot go on.
 
@@ -8,6 +7,7 @@ use belay_engine::state::State;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::{Finding, FindingKind, Found};
 use belay_proto::entry::EntryPayload;
+use belay_proto::repair::Repair;
 use belay_proto::ring::{RingId, RingMessage};
 use belay_proto::{Incarnation, NodeId, Protocol, Software, Timestamp};
 use belay_sim::shape::ClusterSpec;
@@ -58,11 +58,7 @@ fn the_newer_protocol_comes_into_force_when_all_hosts_know_it_and_no_vm_moves() 
         let alarms = alarms(&sim, THREE);
         assert!(alarms.iter().any(|alarm| alarm.is(AlarmKind::HostIsOlder) && alarm.hosts == ["node3"]), "{alarms:?}");
         upgrade(&mut sim, THREE);
-        assert_eq!([ONE, TWO, THREE].map(|host| protocol(&sim, host)), [Protocol::NEXT; 3]);
-        assert!(
-            [ONE, TWO, THREE].iter().all(|host| sim.view_of(ONE).unwrap().0.has_greeted(*host)),
-            "the new entries arrived"
-        );
+        assert_eq!([ONE, TWO, THREE].map(|host| protocol(&sim, host)), [Protocol::NEWEST; 3]);
         assert_eq!(((sim.places("a"), sim.places("b")), (sim.start_count("a"), sim.start_count("b"))), (places, begun));
     }
 }
@@ -78,7 +74,7 @@ fn an_absent_host_that_was_not_upgraded_holds_the_newer_protocol_back_until_it_i
         sim.power_on(THREE);
         sim.settle(400_000);
         upgrade(&mut sim, THREE);
-        assert_eq!(protocol(&sim, THREE), Protocol::NEXT);
+        assert_eq!(protocol(&sim, THREE), Protocol::NEWEST);
     }
 }
 
@@ -132,7 +128,7 @@ fn one_of_two_hosts_that_cannot_follow_is_not_fenced_when_the_other_daemon_resta
 /// With two nodes, a newer host may have been quorate alone before it takes over the state of an older one.
 #[test]
 fn a_host_does_not_send_what_belongs_to_a_protocol_that_is_not_in_force() {
-    let (boot, software) = ("boot".parse().unwrap(), Software { newest: Protocol::FIRST, ..Software::this_build() });
+    let (boot, software) = ("boot".parse().unwrap(), Software { newest: Protocol::RELEASED, ..Software::this_build() });
     let identity = Identity { node: ONE, boot, incarnation: Incarnation(1), software };
     let now = Now { mono_ms: 0, wall: Timestamp(1000) };
     let mut node = Node::new(identity, State::new(), now);
@@ -147,18 +143,14 @@ fn a_host_does_not_send_what_belongs_to_a_protocol_that_is_not_in_force() {
             _ => Vec::new(),
         });
     }
-    assert_eq!((node.quorate(), node.state().protocol()), (true, Protocol::FIRST));
-    let is_greeting =
-        |action: &Action| matches!(action, Action::Broadcast(message) if message.protocol() > Protocol::FIRST);
-    assert!(!node.step(now, Event::Report(EntryPayload::Greeting)).iter().any(is_greeting));
-
-    let checked = |kinds: &[FindingKind]| {
-        let found = kinds.iter().map(|kind| Found::new(Finding::new(*kind, "it is wrong"), Vec::new()));
-        EntryPayload::Checked { round: 1, found: Some(found.collect()) }
+    assert_eq!((node.quorate(), node.state().protocol()), (true, Protocol::RELEASED));
+    let mut report = |what| {
+        let entry = |action| if let Action::Broadcast(RingMessage::Entry(it)) = action { Some(it.what) } else { None };
+        Vec::from_iter(node.step(now, Event::Report(what)).into_iter().filter_map(entry))
     };
-    let sent = node.step(now, Event::Report(checked(&[FindingKind::Next, FindingKind::Clock])));
-    let rest = checked(&[FindingKind::Clock]);
-    assert!(
-        sent.iter().any(|action| matches!(action, Action::Broadcast(RingMessage::Entry(entry)) if entry.what == rest))
-    );
+    assert_eq!(report(EntryPayload::FileRead { vm: "vm:a".parse().unwrap(), text: "<domain/>".into() }), []);
+
+    let checked = |finding| EntryPayload::Checked { round: 1, found: Some(vec![Found::new(finding, Vec::new())]) };
+    let finding = Finding::new(FindingKind::Clock, "it is wrong").fixed_safely_by(&Repair::Clock);
+    assert_eq!(report(checked(finding.clone())), [checked(Finding { repair: None, ..finding })]);
 }

@@ -11,7 +11,7 @@ const RELEASED: &str = "tests/data/protocols.txt";
 
 /// Names and punctuation.
 fn words(list: &str) -> Vec<String> {
-    let mut list = list.replace(r#"#[cfg(feature = "next-protocol")]"#, "").replace([',', ';', '[', ']'], " ");
+    let mut list = list.replace([',', ';', '[', ']'], " ");
     for bracket in ["{", "}", "("] {
         list = list.replace(bracket, &format!(" {bracket} "));
     }
@@ -34,7 +34,7 @@ fn lines(list: &str) -> Vec<String> {
             (_, Some(protocol)) => protocols[depth] = protocol,
             (name, None) => {
                 names[depth] = name;
-                if depth > 0 && !["skipped", "NEXT"].contains(&protocols[depth]) {
+                if depth > 0 && protocols[depth] != "skipped" {
                     parts
                         .entry(format!("{} {}", protocols[depth], names[0]))
                         .or_default()
@@ -46,13 +46,12 @@ fn lines(list: &str) -> Vec<String> {
     parts.into_iter().map(|(name, parts)| format!("{name}: {}", Vec::from_iter(parts).join(" "))).collect()
 }
 
-/// The names of the protocols up to that of the last release, and of the later ones. `NEXT` exists only for tests.
+/// The names of the protocols up to that of the last release, and of the later ones.
 fn released_and_open() -> (Vec<String>, Vec<String>) {
     let code = std::fs::read_to_string(root().join(CONSTANTS)).unwrap();
     let constants = || code.lines().filter_map(|line| line.trim().strip_prefix("pub const "));
     let numbered = constants().filter_map(|line| line.strip_suffix(");")?.split_once(": Self = Self("));
-    let mut numbers: BTreeMap<&str, u16> = numbered.map(|(name, number)| (name, number.parse().unwrap())).collect();
-    numbers.remove("NEXT");
+    let numbers: BTreeMap<&str, u16> = numbered.map(|(name, number)| (name, number.parse().unwrap())).collect();
     let last = constants().find_map(|line| line.strip_prefix("RELEASES")?.strip_suffix("];")?.rsplit("::").next());
     let last = numbers[last.unwrap()];
     numbers.keys().map(|name| (*name).to_owned()).partition(|name| numbers[name.as_str()] <= last)

@@ -74,10 +74,3 @@ pub(crate) fn report_wall_clock(replica: &Replica, step: &mut Step) {
         replica.send(step, EntryPayload::WallClock { ahead });
     }
 }
-
-/// An entry for upgrade tests, which only members with the test protocol understand.
-#[cfg(feature = "next-protocol")]
-pub(crate) fn greeting(replica: &Replica) -> Option<EntryPayload> {
-    let knows = replica.state().protocol().carries(&EntryPayload::Greeting);
-    (replica.term_is_open() && knows && !replica.state().has_greeted(replica.me())).then_some(EntryPayload::Greeting)
-}

@@ -65,9 +65,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("VMs are started by hand", hook::starts_by_hand)
         .scene("a VM is renamed", hook::renamed)
         .scene("libvirt starts a VM of another host at boot", hook::autostart)
-        .scene("libvirt's hook is missing", hook::doctor_finds_it_missing)
-        // After it, the daemons are too new for this `belay` to change the configuration.
-        .scene("belayd is upgraded, one host after the other", restarts::upgrade);
+        .scene("libvirt's hook is missing", hook::doctor_finds_it_missing);
     [changes, restarts].into_iter().flat_map(Suite::tests).collect()
 }
 

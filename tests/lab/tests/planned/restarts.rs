@@ -1,9 +1,8 @@
 //! Restarts of daemons. They must not touch any VM.
 
 use super::{PATIENCE, settled};
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use belay_lab::cluster::Cluster;
-use belay_lab::lab::built;
 use belay_lab::{Host, until};
 
 pub(crate) fn corosync_on_one_host(cluster: &Cluster) -> Result<()> {
@@ -26,49 +25,6 @@ pub(crate) fn agents(cluster: &Cluster) -> Result<()> {
     settled(cluster)?;
     ensure!(cluster.processes()? == before, "a VM was moved or started again");
     Ok(())
-}
-
-/// Each host gets a newer build, one after the other. One of them gets the older build again for a time.
-pub(crate) fn upgrade(cluster: &Cluster) -> Result<()> {
-    let (older, newer) = (built("belayd"), built("examples/belayd-next"));
-    ensure!(newer.exists(), "{} is missing; `make test ONLY=lab/changes` builds it", newer.display());
-    for build in [older, newer] {
-        cluster.lab.share(&build)?;
-    }
-    let hosts = cluster.lab.hosts();
-    let [first, .., last] = hosts else { bail!("an upgrade needs two hosts") };
-    let before = cluster.processes()?;
-    for host in hosts {
-        has_alarm(last, "Belay is older on", host.name != first.name)?;
-        install(host, "belayd-next")?;
-        settled(cluster)?;
-    }
-    has_alarm(last, "Belay is older on", false)?;
-    has_alarm(last, "cannot take part", false)?;
-    install(first, "belayd")?;
-    has_alarm(first, "written by a newer Belay", true)?;
-    has_alarm(last, "Belay on h1 cannot take part", true)?;
-    // The file may still be that of the last daemon, which refuses arrivals too.
-    first.must("rm /run/belay/alive")?;
-    until("belayd tells the hook again", PATIENCE, || first.must("test -s /run/belay/alive").ok())?;
-    let arrival = first.run(&format!("belay-libvirt-hook {} migrate", cluster.vms()[0]))?;
-    ensure!(arrival.stderr.contains("takes no part"), "the cluster would lose sight of a VM there: {arrival:?}");
-    install(first, "belayd-next")?;
-    settled(cluster)?;
-    ensure!(cluster.processes()? == before, "a VM was moved or started again");
-    Ok(())
-}
-
-/// The package manager replaces the file and restarts the service.
-fn install(host: &Host, build: &str) -> Result<()> {
-    host.must(&format!("install --mode=755 /srv/vm/{build} /usr/sbin/belayd && systemctl restart belayd"))?;
-    Ok(())
-}
-
-fn has_alarm(host: &Host, text: &str, expected: bool) -> Result<()> {
-    let shown = || (host.run("belay status").ok()?.stdout.contains(text) == expected).then_some(());
-    let what = if expected { "shows" } else { "does not show" };
-    until(&format!("{} {what} '{text}'", host.name), PATIENCE, shown).map(drop)
 }
 
 fn restart(cluster: &Cluster, hosts: &[&Host], units: &[&str]) -> Result<()> {

@@ -23,18 +23,20 @@ pub(crate) fn settled(cluster: &Cluster) -> Result<()> {
     cluster.settled(&cluster.lab.hosts().iter().collect::<Vec<_>>(), PATIENCE).map(drop)
 }
 
+pub(crate) fn install_packages(cluster: &Cluster, host: &Host, build: &str) -> Result<()> {
+    package_files(build)?.iter().try_for_each(|package| cluster.lab.share(package))?;
+    must(host, &format!("dpkg --no-triggers --force-unsafe-io --install {SHARED}/*.deb && rm {SHARED}/*.deb")).map(drop)
+}
+
 /// Installs the packages of a build. That must replace the daemon, keep its store with the history, and touch no VM and
 /// no service.
 pub(crate) fn install(cluster: &Cluster, host: &Host, build: &str) -> Result<()> {
-    for package in package_files(build)? {
-        cluster.lab.share(&package)?;
-    }
     move_service(cluster, host, &host.name)?;
     let started = service(host)?;
     let processes = || [COUNTER, KEPT, FROZEN, LINUX[0], LINUX[1]].map(|vm| Some(cluster.watch.running(vm)?.pid));
     let program = || must(host, &format!("cksum </proc/{}/exe", Cluster::daemon(host)?.context("no belayd")?));
     let (before, old_program, old_events, fenced) = (processes(), program()?, events(host)?, cluster.fenced());
-    must(host, &format!("dpkg --no-triggers --force-unsafe-io --install {SHARED}/*.deb && rm {SHARED}/*.deb"))?;
+    install_packages(cluster, host, build)?;
     settled(cluster)?;
     ensure!(program()? != old_program, "the old belayd still runs");
     ensure!(processes() == before, "a VM was moved or started again");

@@ -2,7 +2,7 @@
 //! it.
 
 use super::steps::{COUNTER, DISABLED, FROZEN, KEPT, LINUX, SERVICE};
-use super::steps::{all_works, holder, install, migrate, move_service, protocol, settled, writes};
+use super::steps::{all_works, holder, install, install_packages, migrate, move_service, protocol, settled, writes};
 use super::{HOSTS, NEW, PATIENCE, must};
 use anyhow::{Context, Result, ensure};
 use belay_lab::cluster::Cluster;
@@ -27,6 +27,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         .step("the first host returns to the release, and is upgraded again", |(cluster, _)| way_back(cluster))
         .step("the last host is upgraded", |(cluster, _)| last_host(cluster))
         .step("VMs that the release started keep their TPMs and UEFI variables", |(cluster, _)| local_state(cluster))
+        .step("a host that returns to the release too late takes no part", |(cluster, _)| late_way_back(cluster))
         .tests()
 }
 
@@ -107,6 +108,21 @@ fn last_host(cluster: &Cluster) -> Result<()> {
     all_works(cluster)?;
     // Only the power cut has ended it.
     ensure!(cluster.lab.boots(COUNTER)? == 2, "{COUNTER} was started again");
+    Ok(())
+}
+
+fn late_way_back(cluster: &Cluster) -> Result<()> {
+    expect::alarms(&["host-left-out", "store-too-new"]);
+    let (host, other) = (cluster.host("h1")?, cluster.host("h3")?);
+    let processes = || [COUNTER, KEPT, FROZEN].map(|vm| Some(cluster.watch.running(vm)?.pid));
+    let (before, fenced) = (processes(), cluster.fenced());
+    install_packages(cluster, host, released::BUILD)?;
+    for (host, alarm) in [(host, "written by a newer Belay"), (other, "Belay on h1 cannot take part")] {
+        until(alarm, PATIENCE, || host.run("belay status").ok().filter(|status| status.stdout.contains(alarm)))?;
+    }
+    install_packages(cluster, host, NEW)?;
+    settled(cluster)?;
+    ensure!((processes(), cluster.fenced()) == (before, fenced), "a VM was started again, or a host was fenced");
     Ok(())
 }
 
