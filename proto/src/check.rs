@@ -23,9 +23,12 @@ pub struct Finding {
     /// The command that solves it, to be run on the host. Each name in it is [quoted](crate::text::word).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
-    /// Whether the command is that of a [`Repair`].
+    /// Whether the command stops nothing, deletes nothing and opens no port.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub safe: bool,
+    /// What `belay doctor --fix` may do in place of that command.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair: Option<Repair>,
 }
 
 /// The kinds of problems. Their words are stable, because scripts select by them.
@@ -145,7 +148,7 @@ impl Finding {
             text.truncate(end);
             text.push('…');
         }
-        Self { kind, text, fix: None, safe: false }
+        Self { kind, text, fix: None, safe: false, repair: None }
     }
 
     /// With the command that solves it.
@@ -157,7 +160,7 @@ impl Finding {
     /// With a repair that `belay doctor --fix` may carry out.
     #[must_use]
     pub fn fixed_safely_by(self, repair: &Repair) -> Self {
-        Self { fix: Some(repair.command()), safe: true, ..self }
+        Self { fix: Some(repair.command()), safe: true, repair: Some(repair.clone()), ..self }
     }
 }
 
@@ -199,7 +202,7 @@ impl Found {
 }
 
 crate::since! {
-    struct Finding { FIRST: kind, text, fix, safe; }
+    struct Finding { FIRST: kind, text, fix, safe; V0_6: repair; }
     enum FindingKind {
         FIRST: Conflict, Definition, Storage, Network, Cpu, Machine, Firmware, Device, Secret, OtherManager,
             LockManager, Name, Clock, Link, QuorumDevice, Migration, Watchdog, Updates, PowerButton, NotChecked;

@@ -1,14 +1,15 @@
 //! The allowlist of repairs that `belay doctor --fix` can carry out.
 //!
-//! A [finding](crate::check::Finding) contains its repair as a shell command, which administrators can copy. Belay
-//! never passes that text to a shell. It looks the command up in this list, and runs the steps of the matching repair.
-//! So the commands must stay the same in later versions.
+//! A [finding](crate::check::Finding) names its [`Repair`], and also has it as a shell command, which administrators can
+//! copy. Belay never runs that text, only the steps of the repair.
 
 use crate::check::NAME;
 use crate::text::word;
+use serde::{Deserialize, Serialize};
 
 /// A repair that stops nothing, deletes nothing and opens no port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "kind", content = "name", rename_all = "snake_case")]
 pub enum Repair {
     /// Synchronises the clock.
     Clock,
@@ -76,18 +77,6 @@ impl Repair {
         }
     }
 
-    /// The repair with exactly this command.
-    #[must_use]
-    pub fn with_command(command: &str) -> Option<Self> {
-        use Repair::{Autostart, Clock, InstallHook, LoadHook, Needrestart, Network, PowerButton, ResourceAgent};
-        let network = named_twice(command, "virsh net-start --network=", " && virsh net-autostart --network=");
-        let network = network.map(|quoted| Network(unquoted(quoted)));
-        let others = [Clock, ResourceAgent, LoadHook, InstallHook, PowerButton, Needrestart, Autostart];
-        let name = command.split_once('=').map(|(_, quoted)| unquoted(quoted)).unwrap_or_default();
-        let at_boot = [Self::NetworkAtBoot(name.clone()), Self::PoolAtBoot(name)];
-        others.into_iter().chain(network).chain(at_boot).find(|repair| repair.command() == command)
-    }
-
     /// What the command does. Only [`Self::Autostart`] needs the VM.
     #[must_use]
     pub fn steps(&self, vm: &str) -> Vec<Step> {
@@ -133,23 +122,17 @@ fn typed(name: &str) -> String {
 /// Inside single quotes, a shell reads this as the literal text of [`NAME`], but it does not match the placeholder.
 const NOT_NAME: &str = "{''name}";
 
-fn unquoted(quoted: &str) -> String {
-    let inner = quoted.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    inner.unwrap_or(quoted).replace(NOT_NAME, NAME).replace(r"'\''", "'")
-}
-
-/// Extracts the name from a command of the form `first NAME second NAME`. The name may itself contain `second`, so only
-/// its length tells where it ends.
-fn named_twice<'a>(command: &'a str, first: &str, second: &str) -> Option<&'a str> {
-    let rest = command.strip_prefix(first)?;
-    let (name, rest) = rest.split_at_checked(rest.len().checked_sub(second.len())? / 2)?;
-    (rest.strip_prefix(second)? == name).then_some(name)
-}
-
 /// The command that starts a storage pool of libvirt. It may mount something, so it is not a [`Repair`].
 #[must_use]
 pub fn start_pool(name: &str) -> String {
     start(POOL, name)
+}
+
+crate::since! {
+    enum Repair {
+        V0_6: Clock, ResourceAgent, LoadHook, InstallHook, PowerButton, Needrestart, Autostart, Network(name),
+            NetworkAtBoot(name), PoolAtBoot(name);
+    }
 }
 
 #[cfg(test)]
@@ -184,23 +167,10 @@ mod tests {
             let wanted = ["net-start", "net-autostart"].map(call);
             assert_eq!(calls(&command.replace(NAME, "'a vm'")), wanted.clone().map(|it| it.join("|") + "\n").concat());
             assert_eq!(repair.steps(""), wanted.map(|words| Step::Run(vec![words])));
-            assert_eq!(Repair::with_command(&command), Some(repair));
             for repair in [Repair::NetworkAtBoot(name.to_owned()), Repair::PoolAtBoot(name.to_owned())] {
                 let words = calls(&repair.command()).trim_end().split('|').map(str::to_owned).collect();
                 assert_eq!(repair.steps(""), [Step::Run(vec![words])]);
-                assert_eq!(Repair::with_command(&repair.command()), Some(repair));
             }
         }
-    }
-
-    #[test]
-    fn the_commands_of_the_last_release_are_understood() {
-        let hook = "mkdir -p /etc/libvirt/hooks/qemu.d && ln -sfn /usr/sbin/belay-libvirt-hook /etc/libvirt/hooks/qemu.d/belay \
-                    && { systemctl reload libvirtd || systemctl reload virtqemud; }";
-        let button = "mkdir -p /etc/systemd/logind.conf.d && printf '[Login]\\nHandlePowerKey=ignore\\n' > \
-                      /etc/systemd/logind.conf.d/power-button.conf && systemctl kill --signal=HUP systemd-logind";
-        let updates = r"echo '$nrconf{override_rc}{qr(^corosync)} = 0;' > /etc/needrestart/conf.d/belay.conf";
-        let found = [hook, button, updates].map(Repair::with_command);
-        assert_eq!(found, [Repair::InstallHook, Repair::PowerButton, Repair::Needrestart].map(Some));
     }
 }

@@ -82,9 +82,8 @@ fn a_host_whose_libvirt_does_not_answer_counts_as_not_checked() {
     assert_eq!(alarm.unwrap()["hosts"], serde_json::json!(["node2"]));
 }
 
-/// A finding with this text as its safe command, as any member may send it.
-fn safe(command: &str) -> Finding {
-    Finding { safe: true, ..Finding::new(FindingKind::Network, "it is off").fixed_by(command) }
+fn safe(repair: &Repair) -> Finding {
+    Finding::new(FindingKind::Network, "it is off").fixed_safely_by(repair)
 }
 
 /// Runs `belay doctor --fix` with programs that only note their arguments. Returns its output, and their calls.
@@ -106,22 +105,20 @@ fn fix(world: &TestCluster) -> (String, Vec<String>) {
 }
 
 #[test]
-fn only_safe_commands_for_this_host_are_run() {
+fn only_the_repairs_for_this_host_are_run_and_never_the_text_of_a_command() {
     let (_, calls) = fix(&world(vec![
-        (safe("timedatectl set-ntp true"), &[1, 2]),
-        (safe("systemctl start belay-resources.socket"), &[2]),
-        (Finding { safe: false, ..safe("virsh net-start --network=a && virsh net-autostart --network=a") }, &[1]),
-        (safe("touch unknown"), &[1]),
+        (safe(&Repair::Clock), &[1, 2]),
+        (safe(&Repair::ResourceAgent), &[2]),
+        (Finding { repair: None, ..safe(&Repair::Network("a".into())) }, &[1]),
+        (safe(&Repair::Clock).fixed_by("touch unknown"), &[1]),
     ]));
     assert_eq!(calls, ["timedatectl|set-ntp|true"]);
 }
 
 #[test]
 fn a_repair_ends_at_a_failure_unless_it_has_another_way() {
-    let (_, calls) = fix(&world(vec![
-        (safe("systemctl reload libvirtd || systemctl reload virtqemud"), &[1]),
-        (safe("virsh net-start --network=broken && virsh net-autostart --network=broken"), &[1]),
-    ]));
+    let (_, calls) =
+        fix(&world(vec![(safe(&Repair::LoadHook), &[1]), (safe(&Repair::Network("broken".into())), &[1])]));
     assert_eq!(calls, ["systemctl|reload|libvirtd", "systemctl|reload|virtqemud", "virsh|net-start|--network=broken"]);
 }
 
@@ -131,7 +128,7 @@ fn the_name_of_a_network_is_one_word() {
         [("lan;touch ran;true", "'lan;touch ran;true'"), ("VM Network", "'VM Network'"), ("--help", "--help")]
     {
         let printed = format!("virsh net-start --network={quoted} && virsh net-autostart --network={quoted}");
-        let (out, calls) = fix(&world(vec![(safe(&printed), &[1])]));
+        let (out, calls) = fix(&world(vec![(safe(&Repair::Network(name.into())), &[1])]));
         assert_eq!(calls, ["start", "autostart"].map(|verb| format!("virsh|net-{verb}|--network={name}")));
         assert!(out.contains(&format!("run there: {printed}\n")), "{out}");
     }
@@ -140,7 +137,7 @@ fn the_name_of_a_network_is_one_word() {
 #[test]
 fn autostart_is_turned_off_for_each_vm_whatever_its_name() {
     let vms = ["--help", "broken", "it's $(touch ran)"].map(str::to_owned);
-    let (_, calls) = fix(&world_with(&vms, vec![(safe("virsh autostart --disable --domain={name}"), &[1])]));
+    let (_, calls) = fix(&world_with(&vms, vec![(safe(&Repair::Autostart), &[1])]));
     assert_eq!(calls, vms.map(|vm| format!("virsh|autostart|--disable|--domain={vm}")));
 }
 

@@ -15,6 +15,7 @@ use belay_proto::history::{EventId, EventKind, Severity};
 use belay_proto::migration::{BalanceMove, MigrationStatus};
 use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
 use belay_proto::renewal::{Progress, Renewal, RenewalReply, RenewalStep};
+use belay_proto::repair::Repair;
 use belay_proto::{Code, DefinitionText, Index, NodeId, NodeMode, Protocol, ServiceState, Span, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -138,7 +139,7 @@ fn replies_match_the_declared_types() {
         },
     )
     .unwrap();
-    let finding = Finding::new(FindingKind::OtherManager, "it is defined twice").fixed_by("virsh undefine {name}");
+    let finding = Finding::new(FindingKind::Network, "it is off").fixed_safely_by(&Repair::Network("lan".into()));
     let findings =
         vec![CheckReport { finding, vms: vec!["web1".into()], services: vec!["web".into()], hosts: vec![NodeId(1)] }];
     let unprotected = vec![Unprotected { service: "vm:web1".parse().unwrap(), only: None, reason: "no bridge".into() }];

@@ -15,7 +15,6 @@ use belay_engine::what_if::{Loss, WhatIf};
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::check::FindingKind;
 use belay_proto::control::{CheckReport, ChecksReply, MemberState, MemberStatus, Status, Unprotected};
-use belay_proto::repair::Repair;
 use belay_proto::{NodeId, ServiceName, Span};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -233,8 +232,6 @@ fn of_report(report: &CheckReport, status: &Status) -> Problem {
     } else {
         (subject_of_services(finding.kind), &report.services)
     };
-    let safe = if finding.safe { finding.fix.as_deref() } else { None };
-    let repair = safe.and_then(Repair::with_command);
     Problem {
         subject,
         alarm: None,
@@ -243,7 +240,7 @@ fn of_report(report: &CheckReport, status: &Status) -> Problem {
         services: report.services.clone(),
         text: finding.text.clone(),
         fix: finding.fix.as_ref().map(|fix| command(fix, concerned)),
-        safe: repair.is_some(),
-        repair,
+        safe: finding.repair.is_some(),
+        repair: finding.repair.clone(),
     }
 }

@@ -117,7 +117,7 @@ fn pool_after_boot(pool: &StoragePool) -> Result<Option<Finding>, Error> {
     let (name, is_safe_to_start) = (pool.name()?, !takes_device(pool)?);
     let what = format!("storage pool {name}");
     let finding = after_boot(&what, pool.is_persistent()?, pool.autostart()?, &Repair::PoolAtBoot(name));
-    Ok(finding.map(|finding| Finding { safe: finding.safe && is_safe_to_start, ..finding }))
+    Ok(finding.map(|finding| if is_safe_to_start { finding } else { Finding { safe: false, repair: None, ..finding } }))
 }
 
 /// `name` has the form `POOL/VOLUME`.
