@@ -11,11 +11,12 @@ mod cpu;
 mod cpu_model;
 mod difference;
 mod disks;
+mod domain;
 mod drives;
+mod elements;
 mod exclusive;
 mod huge_pages;
 mod image;
-mod layout;
 mod media;
 mod migration;
 mod needs;
@@ -32,7 +33,7 @@ use crate::edit::{escaped, replaced};
 use crate::limits::{XmlError, parse_xml};
 use belay_proto::Size;
 use belay_proto::value::{bytes_per, visible};
-use roxmltree::{ExpandedName, Node, TextPos};
+use roxmltree::{Document, ExpandedName, Node, TextPos};
 use std::fmt;
 
 pub use cache::disks_without_flushes;
@@ -41,15 +42,16 @@ pub use chain::{Backing, with_confirmed_chains};
 pub use choices::{choices, settled, with_choices};
 pub use cpu::{GuestCpu, with_cpu_of, with_early_cpu_check};
 pub use cpu_model::{cpu_element, cpu_with_features, cpu_xml, has_cpu_of_host, host_model, with_cpu_model};
+pub use difference::{Device, Difference};
 pub use disks::{
     ReadyJobs, differ_only_in_disks, disk_changes, disk_element, known_disks, ready_block_jobs, with_file,
     with_known_disks, with_known_disks_by_name,
 };
+pub use domain::{Comparison, Domain};
 pub use drives::{Drive, Location, NetworkDisk, Server, Volume};
 pub use exclusive::Layer;
 pub use huge_pages::uses_memfd;
 pub use image::{Switch, disk_with_alias, with_switch};
-pub use layout::{differ_only_in_tpm_profile, is_same_xml};
 pub use media::{temporary_media, with_drives_of};
 pub use migration::unmigratable;
 pub use needs::{DiskImages, Image, NeededFile, Needs};
@@ -201,7 +203,7 @@ impl VmDefinition {
     /// # Errors
     /// The first mistake, with its line and column.
     pub fn read(xml: &str) -> Result<Self, DefinitionError> {
-        Self::read_checked(xml, None)
+        Self::of(&parse_xml(xml)?, None)
     }
 
     /// Reads a definition, and checks that it is for the domain `name`. Otherwise a start would create a domain that
@@ -210,7 +212,7 @@ impl VmDefinition {
     /// # Errors
     /// The first mistake, with its line and column.
     pub fn read_of(name: &str, xml: &str) -> Result<Self, DefinitionError> {
-        Self::read_checked(xml, Some(name))
+        Self::of(&parse_xml(xml)?, Some(name))
     }
 
     /// Whether it has a passthrough device that usually prevents live migration. Only an attempt shows for sure.
@@ -225,8 +227,7 @@ impl VmDefinition {
         self.disks.iter().filter(|disk| !disk.optional).filter_map(|disk| disk.source.as_ref())
     }
 
-    fn read_checked(xml: &str, wanted: Option<&str>) -> Result<Self, DefinitionError> {
-        let document = parse_xml(xml)?;
+    fn of(document: &Document<'_>, wanted: Option<&str>) -> Result<Self, DefinitionError> {
         let domain = document.root_element();
         let at = |node: Node<'_, '_>| document.text_pos_at(node.range().start);
         if domain.tag_name() != ExpandedName::from("domain") {

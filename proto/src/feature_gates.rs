@@ -371,6 +371,8 @@ rules! {
         /// locks and rode out an outage. A guest that had powered itself off was restarted, an edit of a VM with a file
         /// waited for an administrator, and a VM could be frozen on a host that was shutting down.
         DefaultsAreSafe,
+        /// A version of a definition with another layout of its XML made the changes that were set aside outdated.
+        LayoutIsNoChange,
     }
 }
 

@@ -157,8 +157,8 @@ fn renamed_disk<'a, 'i>(devices: Node<'a, 'i>, changed: &KnownDisk, known: &[Kno
     children(devices, "disk").find(|node| disk(*node).writable && source_name(&disk(*node)) == *left)
 }
 
-/// Whether two definitions are the same, apart from disks that were attached, detached or given another source. A
-/// change to another setting of a disk, such as its cache mode, is a difference.
+/// Like [`Comparison::WithoutImages`](super::Comparison), but another layout of the XML is a difference too. The engine
+/// decides that way before protocol 15.
 #[must_use]
 pub fn differ_only_in_disks(one: &str, other: &str) -> bool {
     let parts = |xml: &str| {

@@ -31,7 +31,6 @@ use super::job::{WorkId, may_have_worked};
 use crate::Moment;
 use baseline::{Baseline, Candidates};
 use before_work::Hold;
-use belay_config::definition::VmDefinition;
 use belay_config::model::ServiceKind;
 use belay_engine::work::{Assigned, AssignedDefinition, Assignments};
 use belay_proto::agent::{Answer, CallKind, Fault, Objections};
@@ -379,21 +378,6 @@ fn runs_here(assigned: &Assigned) -> bool {
 /// Like [`runs_here`], but also while the VM is being stopped or migrated away.
 pub(super) fn is_running_here(assigned: &Assigned) -> bool {
     assigned.mine && matches!(assigned.state, ServiceState::Started | ServiceState::Stopping | ServiceState::Migrating)
-}
-
-fn same_apart_from_disks(own: &str, found: &str) -> bool {
-    match (VmDefinition::read(own), VmDefinition::read(found)) {
-        (Ok(own), Ok(found)) => own.differences(&VmDefinition { disks: own.disks.clone(), ..found }).is_empty(),
-        _ => false,
-    }
-}
-
-/// Whether two definitions have the same devices and sizes, however they are written.
-fn same_devices_and_sizes(own: &str, found: &str) -> bool {
-    match (VmDefinition::read(own), VmDefinition::read(found)) {
-        (Ok(own), Ok(found)) => own.differences(&found).is_empty(),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -379,7 +379,7 @@ impl DefinitionEditor<'_> {
         record.found.retain(|_, found| found.text != *text);
         record.compare_set_aside(self.context.protocol, former.as_ref());
         if self.context.has(FeatureGate::LeftImagesHoldStarts) {
-            record.note_missed_version(former.as_ref());
+            record.note_missed_version(self.context.protocol, former.as_ref());
         }
         let version = record.version;
         self.definitions.changed = self.context.index;

@@ -6,7 +6,7 @@ use super::{claims, disks, restore_metadata, switches};
 use crate::dispatcher::OpenCall;
 use crate::live_xml::live_xml;
 use crate::native;
-use belay_config::definition::{VmDefinition, differ_only_in_tpm_profile, portable, portable_running, with_switch};
+use belay_config::definition::{Comparison, VmDefinition, portable, portable_running, with_switch};
 use belay_proto::DefinitionText;
 use belay_proto::agent::{AgentEvent, Answer, DomainDefinition, DomainState, Fault, FaultKind};
 use std::collections::BTreeMap;
@@ -187,7 +187,9 @@ impl<'a> OwnDefinition<'a> {
     /// save its profile by themselves.
     pub(super) fn report_after_start(&self) {
         let Ok(now) = for_next_start(&self.domain) else { return };
-        if !self.was_saved_again() || self.reported.as_ref().is_some_and(|own| differ_only_in_tpm_profile(own, &now)) {
+        if !self.was_saved_again()
+            || self.reported.as_ref().is_some_and(|own| Comparison::WithoutTpmProfile.matches(own, &now))
+        {
             self.send(&now, &now);
         }
     }

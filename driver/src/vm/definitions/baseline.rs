@@ -3,8 +3,8 @@
 //! libvirt rewrites the XML that it is given, so a comparison with the cluster's text would always find a change. An edit
 //! is therefore a difference from the *baseline*: libvirt's own rendering of one of the cluster's versions.
 
-use super::{Definitions, same_devices_and_sizes};
-use belay_config::definition::{differ_only_in_disks, disk_changes, is_same_xml, with_known_disks};
+use super::Definitions;
+use belay_config::definition::{Comparison, disk_changes, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::disks::KnownDisk;
@@ -138,8 +138,8 @@ impl Definitions {
             // The migration has overwritten the definition with that of its source, which may be an older version. Only
             // a change that is undecided, or that has other devices than all versions, is an administrator's.
             let mut versions = [text].into_iter().chain(&stored.started_with).chain(&*former);
-            let is_own = versions.any(|version| same_devices_and_sizes(version, persistent))
-                && !stored.undecided.iter().any(|change| is_same_xml(change, persistent));
+            let is_own = versions.any(|version| Comparison::Hardware.matches(version, persistent))
+                && !stored.undecided.iter().any(|change| Comparison::Whole.matches(change, persistent));
             self.baselines.insert(vm.clone(), Baseline::outdated(if is_own { persistent } else { text }.clone()));
             edits.clear();
         }
@@ -154,8 +154,8 @@ impl Definitions {
         let Some(baseline) = self.baselines.get_mut(vm) else {
             // Usually this host has started the VM before the daemon was restarted, or before the VM was protected.
             let is_active = || match stored.started_with.is_none() && (assigned.mine || stored.is_last_host) {
-                true => same_devices_and_sizes(text, persistent),
-                false => is_same_xml(text, persistent),
+                true => Comparison::Hardware.matches(text, persistent),
+                false => Comparison::Whole.matches(text, persistent),
             };
             if stored.define && stored.found.as_ref() != Some(persistent) && is_active() {
                 self.baselines.insert(vm.clone(), Baseline::active(stored, persistent));
@@ -173,10 +173,10 @@ impl Definitions {
         // If edits are adopted, libvirt's own changes of the disks are too, in all their details.
         let has_followed_disks = || {
             !stored.adopts_edits
-                && differ_only_in_disks(rendered, persistent)
-                && same_devices_and_sizes(text, persistent)
+                && Comparison::WithoutImages.matches(rendered, persistent)
+                && Comparison::Hardware.matches(text, persistent)
         };
-        if is_active && has_followed_disks() || is_same_xml(text, persistent) {
+        if is_active && has_followed_disks() || Comparison::Whole.matches(text, persistent) {
             *baseline = Baseline::active(stored, persistent);
         }
     }

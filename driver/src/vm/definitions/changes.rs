@@ -6,8 +6,8 @@
 
 use super::baseline::{Baseline, with_changed_disks};
 use super::files::first_baseline;
-use super::{Definitions, is_running_here, same_apart_from_disks, same_devices_and_sizes};
-use belay_config::definition::{VmDefinition, differ_only_in_disks, replaced_image, with_cpu_of, with_known_disks};
+use super::{Definitions, is_running_here};
+use belay_config::definition::{Comparison, Domain, replaced_image, with_cpu_of, with_known_disks};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::DomainDefinition;
 use belay_proto::entry::EntryPayload;
@@ -66,7 +66,7 @@ impl Definitions {
             (None, None) => return None,
             // The XML of a running domain changes with its memory use, so compare a transient one by meaning.
             (Some(known), Some(found)) => {
-                known == found || domain.persistent.is_none() && same_devices_and_sizes(known, found)
+                known == found || domain.persistent.is_none() && Comparison::Hardware.matches(known, found)
             }
             _ => false,
         };
@@ -142,7 +142,8 @@ impl Definitions {
             [Some(now), Some(&unchanged), stored.text.as_ref(), stored.found.as_ref()].contains(&Some(before));
         if !stored.sets_aside
             || is_known
-            || differ_only_in_disks(&unchanged, before) && (stored.in_file || same_devices_and_sizes(now, before))
+            || Comparison::WithoutImages.matches(&unchanged, before)
+                && (stored.in_file || Comparison::Hardware.matches(now, before))
         {
             return None;
         }
@@ -180,7 +181,7 @@ impl Definitions {
         if let Some(unchanged) = record.unchanged.take() {
             self.baselines.insert(name.clone(), Baseline::outdated(unchanged));
         }
-        if !domain.running.as_ref().is_some_and(|running| same_devices_and_sizes(started, running)) {
+        if !domain.running.as_ref().is_some_and(|running| Comparison::Hardware.matches(started, running)) {
             record.running_from_file = None;
         }
         record.running_from_file.clone()
@@ -207,20 +208,25 @@ impl Definitions {
         // This daemon may have missed an edit, which the running domain then lacks. But so it does a live change.
         let can_read_file = stored.file.as_ref().is_some_and(|file| file.source.is_some());
         let is_first_look = record.unchanged.is_none() && can_read_file;
-        let lacks_edit = domain.running.as_ref().filter(|it| is_first_look && !same_devices_and_sizes(it, persistent));
+        let lacks_edit =
+            domain.running.as_ref().filter(|it| is_first_look && !Comparison::Hardware.matches(it, persistent));
         let unchanged = record.unchanged.get_or_insert_with(|| lacks_edit.unwrap_or(persistent).clone());
         // The cluster follows the disks only while the VM runs. After `belay vm use-disk`, libvirt's are merely older.
         let known = stored.disks.as_deref().unwrap_or_default();
         let is_moved = stored.has_rested
             && known.iter().all(|disk| !disk.facts.chosen)
             && replaced_image(Some(unchanged), known, persistent).is_some();
-        let is_certain = is_moved || !differ_only_in_disks(unchanged, persistent);
+        let is_certain = is_moved || !Comparison::WithoutImages.matches(unchanged, persistent);
         let is_edited = if stored.adopts_edits { unchanged != persistent } else { is_certain };
         // libvirt changes the disks by itself too, and the cluster follows those.
         record.unconfirmed = (lacks_edit.is_some() || !is_certain).then(|| persistent.clone());
         let text = if !is_edited {
             let running = if is_running_here(assigned) { domain.running.as_ref() } else { None };
-            with_cpu_of(unchanged, running.filter(|running| !same_apart_from_disks(unchanged, running))?).into()
+            with_cpu_of(
+                unchanged,
+                running.filter(|running| !Comparison::HardwareWithoutDisks.matches(unchanged, running))?,
+            )
+            .into()
         } else if let Some(running) = &domain.running {
             with_changed_disks(persistent, unchanged, running)
         } else {
@@ -248,14 +254,6 @@ impl Definitions {
 /// domain was started. It need not, because that version may itself be a live change that was adopted.
 pub(super) fn lacks_active_version(stored: &AssignedDefinition, live: &str) -> bool {
     let (Some(active), Some(older)) = (&stored.text, &stored.started_with) else { return false };
-    let differences = |other: &str| match (VmDefinition::read(active), VmDefinition::read(other)) {
-        (Ok(active), Ok(other)) => active.differences(&other),
-        _ => Vec::new(),
-    };
-    let gained = differences(older);
-    if gained.is_empty() {
-        // The versions differ in details that Belay does not parse.
-        return active.lines().map(str::trim).any(|line| !older.contains(line) && !live.contains(line));
-    }
-    differences(live).iter().any(|difference| gained.contains(difference))
+    let [Ok(active), Ok(older), Ok(live)] = [active, older, live].map(Domain::parse) else { return false };
+    active.has_gained_over(&older, &live)
 }

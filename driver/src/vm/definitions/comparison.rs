@@ -2,8 +2,8 @@
 
 use super::baseline::{Baseline, with_changed_disks};
 use super::changes::{Change, lacks_active_version};
-use super::{Definitions, Next, is_running_here, mobility, runs_here, same_apart_from_disks, same_devices_and_sizes};
-use belay_config::definition::{Disk, VmDefinition, is_same_xml, with_cpu_of};
+use super::{Definitions, Next, is_running_here, mobility, runs_here};
+use belay_config::definition::{Comparison, Disk, VmDefinition, with_cpu_of};
 use belay_engine::work::{Assigned, AssignedDefinition};
 use belay_proto::agent::{CallKind, DomainDefinition};
 use belay_proto::entry::EntryPayload;
@@ -129,8 +129,9 @@ impl Definitions {
                 // and edits are not expected on a host that does not run the VM. A host that the VM has left has the
                 // disks of that time, whose later changes the cluster knows already.
                 let was_away = stored.define && !is_running_here(assigned) && !stored.ended_here;
-                let is_same = if stored.define { same_devices_and_sizes } else { same_apart_from_disks };
-                if stored.found.as_ref() != Some(persistent) && (was_away || texts().any(|it| is_same(it, persistent)))
+                let comparison = if stored.define { Comparison::Hardware } else { Comparison::HardwareWithoutDisks };
+                if stored.found.as_ref() != Some(persistent)
+                    && (was_away || texts().any(|it| comparison.matches(it, persistent)))
                 {
                     return None;
                 }
@@ -177,18 +178,19 @@ fn started_before_protection(
     let is_attached = |disk: &Disk| disk.writable && own.disks.iter().all(|own| own.target != disk.target);
     let is_kept = !stored.adopts_edits && live.disks.iter().any(is_attached);
     // Without disks, each look would seem to be the first.
-    if live.disks.is_empty() || is_kept || own.differences(&live).is_empty() {
+    if live.disks.is_empty() || is_kept || Comparison::Hardware.matches(text, running) {
         return None;
     }
     let running = DefinitionText::from(with_cpu_of(text, running));
-    (is_same_xml(text, domain.persistent.as_ref()?) && running.len() <= DefinitionText::MAX_BYTES).then_some(running)
+    (Comparison::Whole.matches(text, domain.persistent.as_ref()?) && running.len() <= DefinitionText::MAX_BYTES)
+        .then_some(running)
 }
 
 /// The definition of the running domain, if its devices or sizes were changed since it was started.
 fn live_change(assigned: &Assigned, stored: &AssignedDefinition, domain: &DomainDefinition) -> Option<Change> {
     let (Some(running), true) = (&domain.running, is_running_here(assigned)) else { return None };
     let Some(text) = &stored.text else { return Some(Change::undecided(running.clone())) };
-    if [text].into_iter().chain(&stored.started_with).any(|text| same_devices_and_sizes(text, running)) {
+    if [text].into_iter().chain(&stored.started_with).any(|text| Comparison::Hardware.matches(text, running)) {
         return None;
     }
     let live = with_cpu_of(stored.started_with.as_ref().unwrap_or(text), running);

@@ -6,8 +6,8 @@
 
 use super::baseline::Baseline;
 use super::disks::has;
-use super::{Definitions, Next, same_apart_from_disks};
-use belay_config::definition::{VmDefinition, with_known_disks};
+use super::{Definitions, Next};
+use belay_config::definition::{Comparison, VmDefinition, with_known_disks};
 use belay_engine::work::{AssignedDefinition, AssignedFile};
 use belay_proto::entry::EntryPayload;
 use belay_proto::{DefinitionText, ServiceName};
@@ -63,7 +63,7 @@ fn was_started_from(file: &str, unchanged: &str, stored: &AssignedDefinition) ->
         return false;
     };
     let mut writable = current.disks.iter().chain(&before.disks).filter(|disk| disk.writable);
-    same_apart_from_disks(file, unchanged)
+    Comparison::HardwareWithoutDisks.matches(file, unchanged)
         && writable.all(|disk| match known.iter().find(|known| known.target == disk.target) {
             Some(known) => has(&current, known),
             None => current.disks.iter().all(|own| own.target != disk.target),
@@ -73,7 +73,7 @@ fn was_started_from(file: &str, unchanged: &str, stored: &AssignedDefinition) ->
 /// The baseline once the cluster has stored the file, if libvirt had the definition `unchanged` before the edit.
 pub(super) fn first_baseline(stored: &AssignedDefinition, unchanged: DefinitionText) -> Baseline {
     match &stored.text {
-        Some(text) if same_apart_from_disks(text, &unchanged) => {
+        Some(text) if Comparison::HardwareWithoutDisks.matches(text, &unchanged) => {
             Baseline::new(stored.version, text.clone(), Some(unchanged))
         }
         _ => Baseline::outdated(unchanged),

@@ -6,7 +6,7 @@
 
 use super::disks::{named, up_to_date};
 use super::{DefinitionEditor, Definitions, FoundDefinition, check_text, in_cluster};
-use belay_config::definition::{differ_only_in_disks, disk_changes, is_same_xml};
+use belay_config::definition::{Comparison, disk_changes};
 use belay_config::model::Service;
 use belay_proto::{DefinitionText, NodeId, ServiceName};
 
@@ -32,16 +32,16 @@ impl DefinitionEditor<'_> {
         let mut edited = None;
         let changes = match (record.file.replace(file.clone()), &record.text) {
             // Only its layout has changed, or this host has its own copy of the file.
-            (Some(former), _) if is_same_xml(&former, file) => return self.services.refresh_on_hosts(vm),
+            (Some(former), _) if Comparison::Whole.matches(&former, file) => return self.services.refresh_on_hosts(vm),
             (Some(former), Some(text)) => {
-                edited = (former != *text && !differ_only_in_disks(&former, text)).then(|| text.clone());
+                edited = (former != *text && !Comparison::WithoutImages.matches(&former, text)).then(|| text.clone());
                 disk_changes(&former, text).unwrap_or_default().into()
             }
             _ => record.disks.clone(),
         };
         record.disks = named(&record.disks);
         let text = up_to_date(self.context.protocol, file, &changes).unwrap_or_else(|| file.clone());
-        if let Some(edited) = edited.filter(|edited| !is_same_xml(edited, &text)) {
+        if let Some(edited) = edited.filter(|edited| !Comparison::Whole.matches(edited, &text)) {
             let (differences, missed) = (String::new(), Default::default());
             let lost = FoundDefinition { text: edited, differences, reverted: false, missed, is_temporary: false };
             self.keep_lost_change(from, vm, lost);

@@ -14,10 +14,10 @@
 use super::{Definition, Definitions, FoundDefinition};
 use crate::life::Phase;
 use crate::state::State;
-use belay_config::definition::{ReplacedImage, differ_only_in_disks, replaced_image};
+use belay_config::definition::{Comparison, ReplacedImage, differ_only_in_disks, replaced_image};
 use belay_proto::entry::ServiceRequest;
 use belay_proto::text::{clean, word};
-use belay_proto::{DefinitionText, FeatureGate, ServiceName};
+use belay_proto::{DefinitionText, FeatureGate, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 
 /// What has happened since a change was made in libvirt. Not recorded before protocol 14.
@@ -69,10 +69,17 @@ impl Definition {
     }
 
     /// Marks the changes as outdated, after a new version has replaced `former`.
-    pub(super) fn note_missed_version(&mut self, former: Option<&DefinitionText>) {
+    pub(super) fn note_missed_version(&mut self, protocol: Protocol, former: Option<&DefinitionText>) {
+        let has_only_other_images = |(former, text): (&DefinitionText, &DefinitionText)| {
+            if protocol.has(FeatureGate::LayoutIsNoChange) {
+                Comparison::WithoutImages.matches(former, text)
+            } else {
+                differ_only_in_disks(former, text)
+            }
+        };
         self.found.values_mut().for_each(|change| change.missed.version = true);
         // The changes that were set aside get the new disks, so they lack nothing if that is all.
-        if !former.zip(self.text.as_ref()).is_some_and(|(former, text)| differ_only_in_disks(former, text)) {
+        if !former.zip(self.text.as_ref()).is_some_and(has_only_other_images) {
             self.set_aside.iter_mut().for_each(|(_, change)| change.missed.version = true);
         }
     }
