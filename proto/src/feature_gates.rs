@@ -373,6 +373,8 @@ rules! {
         DefaultsAreSafe,
         /// A version of a definition with another layout of its XML made the changes that were set aside outdated.
         LayoutIsNoChange,
+        /// The hash that members compare was that of the snapshot, with the wording of events and answers.
+        WordingIsNotHashed,
     }
 }
 

@@ -31,6 +31,7 @@ pub struct RecordedEvent {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "name_if_known")]
     pub name: Option<EventName>,
     /// The severity.
+    #[serde(serialize_with = "super::wording::field")]
     pub severity: Severity,
     /// The host that it is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -42,6 +43,7 @@ pub struct RecordedEvent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<SubjectState>,
     /// The facts, or the sentence of an event that has not been converted to data.
+    #[serde(serialize_with = "super::wording::field")]
     pub text: EventText,
     /// The event that led to this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -70,6 +70,7 @@ mod view;
 mod voter_set;
 mod wall_clock;
 pub(crate) mod witness;
+mod wording;
 
 use crate::overview::Overview;
 use belay_config::Validated;

@@ -1,6 +1,6 @@
 //! Snapshots: the state as JSON, which members store and send to members that are behind.
 //!
-//! This module also has the two hashes that detect divergence: one of the snapshot, and a running one of the log. Both
+//! This module also has the two hashes that detect divergence: one of the state, and a running one of the log. Both
 //! are taken over serialized bytes, so they depend on the names and the order of fields.
 
 mod secrets;
@@ -9,7 +9,7 @@ use super::State;
 
 use belay_proto::entry::Entry;
 use belay_proto::ring::{Progress, json_in_parts};
-use belay_proto::{Protocol, Software, hash};
+use belay_proto::{FeatureGate, Protocol, Software, hash};
 use serde::de::IgnoredAny;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -154,7 +154,11 @@ impl State {
     #[must_use]
     pub fn progress(&self) -> Progress {
         let mut hash = hash::START;
-        self.snapshot_in_parts(|part| hash = hash::extend(hash, part.as_bytes()));
+        if self.context.has(FeatureGate::WordingIsNotHashed) {
+            hash = super::wording::hash_without(&Out { protocol: self.context.protocol, state: self });
+        } else {
+            self.snapshot_in_parts(|part| hash = hash::extend(hash, part.as_bytes()));
+        }
         Progress { term: self.term, index: self.context.index, hash }
     }
 
@@ -175,9 +179,9 @@ pub(super) fn extend_hash(chain: u64, entry: &Entry) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use belay_proto::entry::{EntryPayload, View};
+    use belay_proto::entry::{EntryPayload, Member, View};
     use belay_proto::ring::{RingId, RoundId};
-    use belay_proto::{Incarnation, NodeId, Term, Timestamp};
+    use belay_proto::{Incarnation, NodeId, ServiceRequest, Term, Timestamp};
 
     /// With an empty text, the joining member would wait for ever, and all states would have the same hash.
     #[test]
@@ -200,5 +204,28 @@ mod tests {
         assert_eq!(restored.snapshot(), state.snapshot());
         assert_eq!(restored.progress().hash, hash::of(state.snapshot().as_bytes()));
         assert_eq!(State::restore(&state.snapshot_for_simulation()).unwrap(), restored);
+    }
+
+    #[test]
+    fn the_hash_covers_all_but_the_wording_of_events_and_answers() {
+        let (node, mut state) = (NodeId(1), State::new());
+        let members = vec![Member::new(node, "boot".parse().unwrap(), Incarnation(1))];
+        let request = ServiceRequest::Freeze { service: "vm:a".parse().unwrap() }.into();
+        let request = EntryPayload::Request { id: "r".parse().unwrap(), by: "root".into(), request };
+        for what in [EntryPayload::View(View { members, ..View::default() }), request] {
+            state.apply(&Entry::new(node, Timestamp(1), what));
+        }
+        for (from, to, counts) in [
+            ("node 1 joined", "node 1 is here", false),
+            (r#""severity":"notice""#, r#""severity":"warning""#, false),
+            ("there is no service", "nobody knows", false),
+            (r#""code":"no_service""#, r#""code":"failure""#, true),
+            (r#""locked":false"#, r#""locked":true"#, true),
+            (r#""kind":"member""#, r#""kind":"fence""#, true),
+        ] {
+            let changed = State::restore(&state.snapshot().replace(from, to)).unwrap();
+            assert_ne!(changed, state, "{from}");
+            assert_eq!(changed.progress() != state.progress(), counts, "{from}");
+        }
     }
 }

@@ -1,13 +1,12 @@
 //! The state, together with a cache of values that are expensive to derive from it.
 
 use crate::state::State;
+use belay_proto::Timestamp;
 use belay_proto::entry::Entry;
 use belay_proto::history::HistoryEvent;
 use belay_proto::migration::BalanceMove;
 use belay_proto::ring::Progress;
-use belay_proto::{Timestamp, hash};
 use std::cell::OnceCell;
-use std::collections::VecDeque;
 use std::ops::Deref;
 
 /// Only [`CachedState::apply`] changes the state, so the cache cannot be out of date.
@@ -21,9 +20,6 @@ pub(super) struct CachedState {
 struct Cache {
     /// Hashing serializes the whole state, and a flapping network causes many rounds with the same state.
     progress: Option<Progress>,
-    /// The text that was hashed, for sending to other members. It is kept only if it fits into one part, because a
-    /// large snapshot would double the memory use of every member.
-    snapshot: Option<String>,
     uses_watchdogs: OnceCell<bool>,
     /// Needed in every step, and most steps handle an acknowledgement, which does not change the state.
     next_tick: OnceCell<Option<Timestamp>>,
@@ -50,22 +46,7 @@ impl CachedState {
     }
 
     pub(super) fn progress(&mut self) -> Progress {
-        *self.cache.progress.get_or_insert_with(|| {
-            let (mut hash, mut parts) = (hash::START, 0);
-            self.state.snapshot_in_parts(|part| {
-                (hash, parts) = (hash::extend(hash, part.as_bytes()), parts + 1);
-                self.cache.snapshot = (parts == 1).then_some(part);
-            });
-            Progress { term: self.state.term(), index: self.state.index(), hash }
-        })
-    }
-
-    pub(super) fn snapshot_parts(&self) -> VecDeque<String> {
-        let mut parts = VecDeque::from_iter(self.cache.snapshot.clone());
-        if parts.is_empty() {
-            self.state.snapshot_in_parts(|part| parts.push_back(part));
-        }
-        parts
+        *self.cache.progress.get_or_insert_with(|| self.state.progress())
     }
 
     pub(super) fn uses_watchdogs(&self) -> bool {

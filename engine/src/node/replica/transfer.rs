@@ -7,8 +7,8 @@
 //! If the members that are up to date are a majority, they may open the term and apply entries during the transfer. The
 //! receivers buffer these messages until they have installed the snapshot.
 
-use super::cached::CachedState;
 use crate::node::{HEARTBEAT_MS, Step};
+use crate::state::State;
 use crate::state::snapshot::{PART_BYTES, SnapshotError};
 use base64ct::{Base64, Encoding};
 use belay_proto::ring::{RingMessage, RoundId, SnapshotPart};
@@ -39,8 +39,9 @@ pub(super) struct Outgoing {
 
 impl Outgoing {
     /// Sends the first parts.
-    pub(super) fn begin(step: &mut Step, round: RoundId, state: &CachedState) -> Self {
-        let texts = state.snapshot_parts();
+    pub(super) fn begin(step: &mut Step, round: RoundId, state: &State) -> Self {
+        let mut texts = VecDeque::new();
+        state.snapshot_in_parts(|part| texts.push_back(part));
         let parts = u32::try_from(texts.len()).unwrap_or(u32::MAX);
         let compressed = parts > 1 && state.protocol().has(FeatureGate::SnapshotsAreCompressed);
         let mut outgoing = Self { round, texts, sent: 0, parts, compressed };

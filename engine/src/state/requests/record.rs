@@ -29,6 +29,7 @@ pub(crate) struct RequestRecord {
     /// When it was applied.
     pub asked: Timestamp,
     /// The answer.
+    #[serde(serialize_with = "crate::state::wording::answer")]
     pub answer: Option<Verdict>,
     /// The entry that gave the answer.
     pub answered_at: Index,
