@@ -6,6 +6,9 @@
 //! protocol that introduced it is active. `since!` lists the variants and fields of each protocol, and
 //! [`FeatureGate`](crate::FeatureGate) the behaviours.
 //!
+//! A build has two lower limits. It *runs* the protocols from that of the last release on ([`Software::oldest`]). It
+//! *replays* stores of all protocols ([`Protocol::is_replayed`]), and raises their state to one that it runs.
+//!
 //! No release activates protocols 5 to 10. These numbers only appear in messages, to say what their reader must
 //! support.
 
@@ -49,8 +52,21 @@ impl Protocol {
     pub const NEWEST: Self = Self::V0_6;
     /// The newest one of each release: 0.1.0 to 0.5.0. A store may have any of them.
     pub const RELEASES: [Self; 5] = [Self::FIRST, Self::SERVICES, Self::V0_3, Self::V0_4, Self::V0_5];
-    /// The newest one of the last release.
+    /// The newest one of the last release, and the oldest one that this build runs.
     pub const RELEASED: Self = Self::RELEASES[Self::RELEASES.len() - 1];
+
+    /// Whether this build can open a store with this protocol.
+    #[must_use]
+    pub fn is_replayed(self) -> bool {
+        (Self::FIRST..=Self::NEWEST).contains(&self)
+    }
+
+    /// Whether a state with this protocol has to be raised before this build can run it, or a build that knows no newer
+    /// one has to be upgraded.
+    #[must_use]
+    pub fn is_outdated(self) -> bool {
+        self != Self::default() && self < Self::RELEASED
+    }
 
     /// Whether members with this protocol can read all of a value.
     #[must_use]
@@ -82,7 +98,7 @@ impl fmt::Display for Protocol {
 pub struct Software {
     /// The version of the package.
     pub version: String,
-    /// The oldest protocol.
+    /// The oldest protocol with which it takes part in a cluster.
     pub oldest: Protocol,
     /// The newest protocol.
     pub newest: Protocol,
@@ -92,7 +108,7 @@ impl Software {
     /// The build that contains this code.
     #[must_use]
     pub fn this_build() -> Self {
-        Self { version: env!("CARGO_PKG_VERSION").to_owned(), oldest: Protocol::FIRST, newest: Protocol::NEWEST }
+        Self { version: env!("CARGO_PKG_VERSION").to_owned(), oldest: Protocol::RELEASED, newest: Protocol::NEWEST }
     }
 
     /// A placeholder for the first release, which had no protocols. A host's record has it until a newer daemon joins

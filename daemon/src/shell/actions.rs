@@ -136,8 +136,7 @@ impl Shell {
 
     /// Compacts the log into a snapshot when it has grown enough, or when a newer protocol has become active.
     ///
-    /// In the second case the snapshot is needed because a later version may lack the old behaviour that replaying the
-    /// older entries requires.
+    /// In the second case, the snapshot spares later versions the replay of entries under old rules.
     pub(super) fn snapshot_if_due(&mut self) {
         let protocol = self.node.state().protocol();
         // The protocol can also go down, if this host has installed a peer's snapshot with an older one.

@@ -1,16 +1,18 @@
-//! Converts a store of the first release to the current format.
+//! Converts a store of the first release to the current format, and raises one with an outdated protocol.
 //!
-//! The conversion first writes a complete copy of the old store to disk, and then changes the store itself in a single
+//! A conversion first writes a complete copy of the old store to disk, and then changes the store itself in a single
 //! transaction. After a kill, a power cut or a full disk, the store is therefore either entirely old or entirely
 //! converted.
 
 use super::error::{self, StoreError};
-use super::row::checksum;
+use super::load::Loaded;
+use super::row::{SnapshotRow, checksum};
 use super::schema::{self, SCHEMA_VERSION, UPGRADE};
 use super::{history, load, open};
 use belay_engine::state::State;
+use belay_proto::history::HistoryEvent;
 use belay_upgrade::{ConversionError, from_first_format};
-use rusqlite::{Connection, params};
+use rusqlite::{Connection, Transaction, params};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,18 +38,15 @@ pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> R
     if state.is_none() && schema::layout(conn).map_err(failed)? == SCHEMA_VERSION {
         return Ok(());
     }
-    let kept = save_copy(conn, file)?;
+    let kept = save_copy(conn, file, KEPT, 1)?;
     let failed = |error| write_error(file, &error);
     let tx = conn.unchecked_transaction().map_err(failed)?;
     if !is_true(HAS_NEW_COLUMN)? {
         tx.execute_batch(UPGRADE).map_err(failed)?;
     }
-    if let Some(state) = state {
-        let (index, term, json) = (state.index().0.to_string(), state.term().0.to_string(), state.snapshot());
-        let row = params![index, term, json, checksum(&[&index, &term, &json])];
-        tx.execute("REPLACE INTO snapshot (only, idx, term, state, sum) VALUES (1, ?, ?, ?, ?)", row)
-            .map_err(failed)?;
-        tx.execute("DELETE FROM entries", []).map_err(failed)?;
+    if let Some(mut state) = state {
+        let events = state.raise();
+        replace_log(&tx, &snapshot_of(&state), &events).map_err(failed)?;
     }
     if file.with_file_name(UNDONE).exists() {
         // An earlier conversion was undone. This host may have acknowledged entries after that conversion which the old
@@ -60,6 +59,36 @@ pub(super) fn convert(conn: &Connection, file: &Path, config: Option<&str>) -> R
     // Checkpoint, so that the first release sees the new layout number: it reads it from the main file, and not from
     // SQLite's write-ahead log.
     conn.execute_batch("PRAGMA wal_checkpoint(FULL)").map_err(failed)
+}
+
+/// If the replayed state has an outdated protocol, raises it, and makes it the store's snapshot.
+pub(super) fn raise(conn: &Connection, file: &Path, loaded: &mut Loaded, state: &mut State) -> Result<(), StoreError> {
+    let former = state.protocol();
+    if !former.is_outdated() {
+        return Ok(());
+    }
+    let kept = save_copy(conn, file, &format!("{}.protocol-{former}", open::FILE_NAME), SCHEMA_VERSION)?;
+    let (events, snapshot) = (state.raise(), snapshot_of(state));
+    let failed = |error| write_error(file, &error);
+    let tx = conn.unchecked_transaction().map_err(failed)?;
+    replace_log(&tx, &snapshot, &events).and_then(|()| tx.commit()).map_err(failed)?;
+    tracing::info!("{} is converted. The old store is kept as {}", file.display(), kept.display());
+    (loaded.snapshot, loaded.entries, loaded.entry_bytes) = (Some(snapshot), Vec::new(), 0);
+    Ok(())
+}
+
+fn snapshot_of(state: &State) -> SnapshotRow {
+    SnapshotRow { index: state.index(), term: state.term(), json: state.snapshot() }
+}
+
+/// Replaces the snapshot and all entries, and adds the events of the conversion to the history.
+fn replace_log(tx: &Transaction<'_>, snapshot: &SnapshotRow, events: &[HistoryEvent]) -> rusqlite::Result<()> {
+    let (index, term) = (snapshot.index.0.to_string(), snapshot.term.0.to_string());
+    let row = params![index, term, snapshot.json, checksum(&[&index, &term, &snapshot.json])];
+    tx.execute("REPLACE INTO snapshot (only, idx, term, state, sum) VALUES (1, ?, ?, ?, ?)", row)?;
+    tx.execute("DELETE FROM entries", [])?;
+    history::add_names(tx)?;
+    events.iter().try_for_each(|event| history::insert(tx, event))
 }
 
 fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<State, StoreError> {
@@ -77,14 +106,15 @@ fn old_state(conn: &Connection, file: &Path, config: Option<&str>) -> Result<Sta
     State::restore(&converted).map_err(|error| StoreError::Damaged { file: file.to_owned(), detail: error.to_string() })
 }
 
-/// Copies the store, including the content of SQLite's write-ahead log, into a single file. The copy is renamed to
-/// [`KEPT`] only when it is complete and synced.
-fn save_copy(conn: &Connection, file: &Path) -> Result<PathBuf, StoreError> {
-    let (unfinished, kept) = (file.with_file_name(UNFINISHED), file.with_file_name(KEPT));
+/// Copies the store, including the content of SQLite's write-ahead log, into a single file. The copy gets its name
+/// only when it is complete and synced.
+fn save_copy(conn: &Connection, file: &Path, name: &str, layout: u32) -> Result<PathBuf, StoreError> {
+    let (unfinished, kept) = (file.with_file_name(UNFINISHED), file.with_file_name(name));
     remove(file, UNFINISHED, &["-journal", ""])?;
     open::create_empty(&unfinished)?;
     let copied = conn.execute("VACUUM INTO CAST(? AS TEXT)", [unfinished.as_os_str().as_encoded_bytes()]);
-    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", 1)) {
+    if let Err(error) = copied.and_then(|_| Connection::open(&unfinished)?.pragma_update(None, "user_version", layout))
+    {
         remove(file, UNFINISHED, &["-journal", ""])?;
         return Err(write_error(&unfinished, &error));
     }

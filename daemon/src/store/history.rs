@@ -34,6 +34,16 @@ pub(super) fn insert(tx: &Transaction<'_>, event: &HistoryEvent) -> rusqlite::Re
     Ok(())
 }
 
+/// Whether this event is stored, in any wording.
+pub(super) fn has(tx: &Transaction<'_>, event: &HistoryEvent) -> rusqlite::Result<bool> {
+    let (index, time) = (column(event.id.index.0)?, column(event.time.0)?);
+    let (node, service) = (event.node.map(|node| node.0), event.service.as_ref().map(ServiceName::as_str));
+    tx.prepare_cached(
+        "SELECT 1 FROM events WHERE idx = ? AND part = ? AND time_ms = ? AND kind = ? AND node IS ? AND service IS ?",
+    )?
+    .exists(params![index, event.id.part, time, event.kind.word(), node, service])
+}
+
 /// Adds the column for event names if it is missing, as in a new store or one of release 0.2.0 or earlier.
 pub(super) fn add_names(tx: &Transaction<'_>) -> rusqlite::Result<()> {
     let has_names = "SELECT count(*) FROM pragma_table_info('events') WHERE name = 'name'";

@@ -19,7 +19,7 @@
 //! | the node continues from memory meanwhile | the store is first marked as incomplete | `incomplete` |
 //! | the file is damaged, or not a Belay store | it is renamed, and the host has lost its state | `set_aside` |
 //! | a newer version wrote the file | it is left untouched, and the daemon takes no part | `newer` |
-//! | the first release wrote the file | it is converted, and a copy is kept | `convert` |
+//! | a release before the last one wrote the file | it is converted, and a copy is kept | `convert` |
 //!
 //! [`Store::open`] only refuses a damaged, foreign or newer file, without changing it. The daemon calls
 //! [`Store::open_or_replace`], which handles them as in the table.
@@ -88,11 +88,12 @@ impl Store {
     ) -> Result<(Self, Loaded, State), (StoreError, Flock<File>)> {
         let opened = open::open(dir).and_then(|(conn, file)| {
             convert::convert(&conn, &file, config)?;
-            let loaded = load::load(&conn, &file)?;
-            let state = read(&loaded).map_err(|detail| StoreError::Damaged { file: file.clone(), detail })?;
+            let mut loaded = load::load(&conn, &file)?;
+            let mut state = read(&loaded).map_err(|detail| StoreError::Damaged { file: file.clone(), detail })?;
             // Check the replayed state too: a `View` can activate a newer protocol even though this build can read
             // every entry.
             version::check_protocol(&conn, &file, state.protocol())?;
+            convert::raise(&conn, &file, &mut loaded, &mut state)?;
             // Only now that the whole file has been read and checked may SQLite checkpoint its log into it.
             open::allow_checkpoint(&conn, &file)?;
             Ok((conn, file, loaded, state))
@@ -226,8 +227,8 @@ impl Store {
         Ok(())
     }
 
-    /// Adds events that happened while this host was away. A stored event with the same id is from a diverged log that
-    /// this host has discarded, and is replaced.
+    /// Adds events that happened while this host was away. One that is stored already keeps the wording that it had
+    /// then. Another event with the same id is from a diverged log that this host has discarded, and is replaced.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -235,7 +236,9 @@ impl Store {
         let limit = self.history_limit;
         self.commit(|tx| {
             for event in events {
-                history::insert(tx, event)?;
+                if !history::has(tx, event)? {
+                    history::insert(tx, event)?;
+                }
             }
             history::prune(tx, limit)
         })

@@ -218,6 +218,17 @@ fn events_from_a_peer_replace_events_with_the_same_ids() {
 }
 
 #[test]
+fn a_stored_event_keeps_its_wording_when_a_snapshot_brings_it_again() {
+    let dir = TempDir::new().unwrap();
+    let (mut store, stored) = (open(&dir).0, [event(1, 0, "vm:a", None), event(1, 1, "vm:a", None)]);
+    store.append(&[with_events(1, stored.to_vec())]).unwrap();
+    let reworded = HistoryEvent { text: "in other words".to_owned(), ..stored[0].clone() };
+    let of_other_history = event(1, 1, "vm:b", None);
+    store.learn(&[reworded, of_other_history.clone()]).unwrap();
+    assert_eq!(store.history(&all(10)).unwrap(), [stored[0].clone(), of_other_history]);
+}
+
+#[test]
 fn snapshots_keep_the_history_and_only_the_oldest_events_are_deleted() {
     let dir = TempDir::new().unwrap();
     let (mut store, _) = open(&dir);

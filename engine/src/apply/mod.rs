@@ -28,6 +28,23 @@ impl State {
         plan::decide(&mut Draft::of(self, scope));
         self.guard(&evidence);
         plan::answer(&mut Draft::of(self, scope));
+        self.close_and_word()
+    }
+
+    /// Raises a state with an outdated protocol to the oldest one that this build runs, and returns the events of that
+    /// conversion. The state must have been replayed to the end of its store, under its own rules.
+    ///
+    /// Its term and index stay the same. So when hosts have raised different tails of one log, the longest still wins.
+    /// Nothing is decided here: the plans run with the next entry.
+    pub fn raise(&mut self) -> Vec<HistoryEvent> {
+        if !self.protocol().is_outdated() {
+            return Vec::new();
+        }
+        self.activate_released_protocol();
+        self.close_and_word()
+    }
+
+    fn close_and_word(&mut self) -> Vec<HistoryEvent> {
         self.close_entry().into_iter().map(|event| show::event(self.overview().context, event)).collect()
     }
 

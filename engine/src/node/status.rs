@@ -144,7 +144,6 @@ impl Node {
         if self.quorate() {
             alarms.extend(self.state().shutdown_alarm());
         }
-        alarms.extend(self.replica.unable_to_read_alarms(now));
         alarms.sort_by_cached_key(Alarm::rank);
         // The replica's alarms come first: they say why this host takes no part, in which case the other alarms may be
         // out of date.

@@ -118,6 +118,11 @@ impl Context {
     pub(super) fn open(&mut self, time: Timestamp) {
         self.index = self.index.next();
         self.time = self.time.max(time);
+        self.reopen();
+    }
+
+    /// Lets the current entry have further events.
+    pub(super) fn reopen(&mut self) {
         self.journal.open(self.index, self.wall_clock.date(self.time), self.protocol);
     }
 

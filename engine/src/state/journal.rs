@@ -161,7 +161,9 @@ impl Journal {
 
     /// Gives an event its number and time.
     fn number(&self, mut event: RecordedEvent) -> RecordedEvent {
-        let part = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
+        // An entry that was opened again has events already.
+        let last = self.events.last().or(self.recent.back()).filter(|last| last.id.index == self.index);
+        let part = last.map_or(0, |last| last.id.part.saturating_add(1));
         event.id = EventId { index: self.index, part };
         event.time = self.time;
         event

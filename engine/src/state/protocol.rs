@@ -16,8 +16,7 @@ impl State {
         self.context.protocol
     }
 
-    /// Activates the newest protocol that all hosts support, and converts the state for the feature gates that this
-    /// opens.
+    /// Activates the newest protocol that all hosts support.
     ///
     /// Absent hosts are included with the version that they last had, because they may return before they are upgraded.
     pub(super) fn review_protocol(&mut self) {
@@ -30,11 +29,26 @@ impl State {
         if self.context.protocol.includes(known) {
             return;
         }
-        let former = self.context.protocol;
-        let (is_upgrade, gains) = (former != Protocol::default(), |rule| known.has(rule) && !former.has(rule));
-        if is_upgrade {
+        if self.context.protocol != Protocol::default() {
             self.context.note(event(EventName::ProtocolInForce, RoutineEvent::ProtocolActive(known)), None);
         }
+        self.activate(known);
+    }
+
+    /// Activates the protocol of the last release without an entry. The events of the conversion follow those of the
+    /// last entry, under its index.
+    pub(crate) fn activate_released_protocol(&mut self) {
+        let voter_set = self.voter_set();
+        self.context.reopen();
+        self.activate(Protocol::RELEASED);
+        // Hosts that have never joined, or a witness, may have got a vote.
+        self.keep_outgoing_voters(voter_set);
+    }
+
+    /// Converts the state for the rules that a newer protocol brings.
+    fn activate(&mut self, known: Protocol) {
+        let former = self.context.protocol;
+        let (is_upgrade, gains) = (former != Protocol::default(), |rule| known.has(rule) && !former.has(rule));
         if gains(FeatureGate::LocalStateFollows) {
             self.services.guess_where_they_ran();
         }
@@ -45,7 +59,7 @@ impl State {
         if gains(FeatureGate::ServicesRun) {
             super::resource_groups::after_upgrade(self);
         }
-        if gains(FeatureGate::DefaultsAreSafe) {
+        if known.has(FeatureGate::DefaultsAreSafe) && !former.has(FeatureGate::DefaultsAreSafe) {
             self.read_config_again();
         }
         if is_upgrade && gains(FeatureGate::HardwareCounts) {

@@ -9,7 +9,7 @@ use super::State;
 
 use belay_proto::entry::Entry;
 use belay_proto::ring::{Progress, json_in_parts};
-use belay_proto::{FeatureGate, Protocol, Software, hash};
+use belay_proto::{FeatureGate, Protocol, hash};
 use serde::de::IgnoredAny;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -111,7 +111,7 @@ impl State {
             // real cause.
             Err(_) => serde_json::from_str::<In<IgnoredAny>>(text).map_err(malformed)?.protocol,
         };
-        if protocol != Protocol::default() && !Software::this_build().follows(protocol) {
+        if protocol != Protocol::default() && !protocol.is_replayed() {
             return Err(SnapshotError::Protocol(protocol));
         }
         let mut state = read.map_err(malformed)?.state;

@@ -148,7 +148,7 @@ impl OutgoingVoters {
 
 impl State {
     /// The voter set of the active configuration, if there is one.
-    fn voter_set(&self) -> Option<VoterSet> {
+    pub(super) fn voter_set(&self) -> Option<VoterSet> {
         let config = self.context.cluster()?;
         let joined = |id| self.membership.get(id).is_some_and(|record| record.boot.is_some());
         let all = self.context.has(FeatureGate::AllHostsVote);

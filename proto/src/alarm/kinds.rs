@@ -398,13 +398,9 @@ Host {
     StoreTooNew "store-too-new" "This host cannot read its store" []
         "[A newer version of Belay](how-to/install.md#downgrade) wrote the store, so this host takes no part in the cluster. Install the \
          version that the alarm names."
-    HostHasFirstRelease "host-has-first-release" "A host still has the first release of Belay" []
-        "The first release cannot work with newer ones. VMs keep running, but Belay starts no VM and fences no host until you \
-         upgrade the hosts that the alarm names. The steps are under \"From the first release\" in `UPGRADING.md`, \
-         beside the changelog."
-    HostCannotReadState "host-cannot-read-state" "An older Belay has not read the cluster's state" []
-        "The host has an older version of Belay, which has not read the cluster's state, and therefore supervises no VMs. \
-         [Upgrade](guide/maintenance.md#upgrade-belay) that host."
+    HostNeedsUpgrade "host-needs-upgrade" "A host's version of Belay is too old for a rolling upgrade" []
+        "VMs keep running, but Belay starts no VM and fences no host until you upgrade the hosts that the alarm names, and \
+         start `belayd` there. The steps are in `UPGRADING.md`, beside the changelog."
     HostIsOlder "host-is-older" "A host has an older version of Belay" []
         "The cluster works, but the features of the newer version stay disabled until you [upgrade](guide/maintenance.md#upgrade-belay) the hosts that the \
          alarm names."

@@ -47,8 +47,8 @@ const NAMES: &str = "
     definition-missing disabled-vm-runs disk-locked failed-vm-has-copy failover-at-risk fence-device-fails fence-method-wrong fenced-host-writes
     fencing-announced fencing-unproven
     frozen-guest-stands-still frozen-vm-has-copy guest-disk-failed guest-disk-full guest-got-disk-error guest-hangs
-    guest-held guest-panicked guest-paused guest-sleeps host-cannot-read-state host-cut-off host-handed-over host-hardware
-    host-has-first-release host-is-older host-left-out host-lost-state host-missing host-network host-not-fenced
+    guest-held guest-panicked guest-paused guest-sleeps host-cut-off host-handed-over host-hardware
+    host-is-older host-left-out host-lost-state host-missing host-needs-upgrade host-network host-not-fenced
     host-not-unfenced host-stays-off host-unprotected host-unstable hypervisor-silent image-unknown-to-libvirt
     lock-manager-failed
     lock-manager-problem many-vms-unprotected migration-broken migration-waits no-fence-method no-quorum patch-paused

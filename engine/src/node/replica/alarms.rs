@@ -79,9 +79,9 @@ impl Replica {
     fn upgrade_alarm(&self) -> Option<Alarm> {
         let names: Vec<String> = self.hosts_to_upgrade().map(|id| self.state.node_name(id)).collect();
         (!names.is_empty() && !self.term_is_open).then(|| {
-            AlarmKind::HostHasFirstRelease.alarm(format!(
-                "this version cannot work with the first release of Belay: install this version and start belayd on {}. \
-                 Until then VMs keep running, and nothing is started or fenced",
+            AlarmKind::HostNeedsUpgrade.alarm(format!(
+                "{0} has not joined since the upgrade of this host: install this version and start belayd on {0}. Until \
+                 then VMs keep running, and nothing is started or fenced",
                 names.join(", ")
             )).on(names)
         })
@@ -127,20 +127,5 @@ impl Replica {
             absent.join(" or ")
         );
         Some(AlarmKind::TooFewDaemons.alarm(text).on(absent))
-    }
-
-    pub(crate) fn unable_to_read_alarms(&self, now: Now) -> Vec<Alarm> {
-        let Some(round) = self.synced_round() else { return Vec::new() };
-        let unable = round.members().iter().filter(|id| round.is_silent(now, **id) && self.may_be_unable_to_read(**id));
-        let alarm = |id: &NodeId| {
-            let name = self.state.node_name(*id);
-            AlarmKind::HostCannotReadState
-                .alarm(format!(
-                    "the older Belay on {name} has not read the cluster's state, and supervises no VM: upgrade Belay \
-                     on that host"
-                ))
-                .on([name])
-        };
-        unable.map(alarm).collect()
     }
 }

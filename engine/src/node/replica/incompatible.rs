@@ -50,6 +50,13 @@ impl Unreadable {
 
     /// The message that says why this host is excluded, and what to do.
     pub(super) fn describe(&self, software: &Software, protocol: Protocol) -> String {
+        if protocol.is_outdated() {
+            return format!(
+                "the other hosts use protocol {protocol}, which is too old for Belay {}, so this host takes no part in \
+                 the cluster; its VMs keep running. Upgrade the other hosts too",
+                software.version
+            );
+        }
         let why = match &self.state {
             Some(error) => format!("cannot read the cluster's state ({error})"),
             None if self.store.is_some() => "cannot read its store".to_owned(),

@@ -16,7 +16,7 @@ use belay_config::Validated;
 use belay_proto::entry::{Entry, EntryPayload, View};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
-use belay_proto::{FeatureGate, NodeId, Software, Term, Timestamp};
+use belay_proto::{FeatureGate, NodeId, Term, Timestamp};
 
 impl Replica {
     /// Records that this host's store was damaged or incomplete, which restricts its vote (see `voter`).
@@ -111,21 +111,22 @@ impl Replica {
             && if self.half().is_some() { self.won().is_some() } else { self.members_suffice(own_file) }
     }
 
-    /// The hosts in the ring that were last seen with the first release of Belay, and have not answered this round.
+    /// The hosts in the ring that were last seen with an outdated build, and have not answered this round.
     ///
-    /// A daemon of that release cannot read this build's messages, so it never completes a round with it, and does
-    /// nothing. To this build it looks like a hung daemon, whose host would be fenced. So this build does not vote
-    /// while such a host is in the ring, whether its daemon is running or not.
+    /// A cluster with such builds is upgraded by stopping all daemons. The last ones to stop have no quorum to record
+    /// that they leave, so they look like daemons that have crashed, whose hosts would be fenced. This build therefore
+    /// does not vote while such a host is in the ring.
     pub(super) fn hosts_to_upgrade(&self) -> impl Iterator<Item = NodeId> {
         let silent =
             self.round().into_iter().flat_map(|round| round.hosts().iter().filter(|id| !round.has_answered(**id)));
         silent.copied().filter(|id| *id != self.me() && self.awaits_upgrade_of(*id))
     }
 
-    /// Whether this host had the first release when it was last seen, and could be fenced if it stayed away.
+    /// Whether this host had an outdated build when it was last seen, and could be fenced if it stayed away.
     fn awaits_upgrade_of(&self, host: NodeId) -> bool {
         self.state.node(host).is_some_and(|record| {
-            record.software == Some(Software::first_release()) && (record.in_view() || self.state.is_waited_for(host))
+            record.software.as_ref().is_some_and(|software| software.newest.is_outdated())
+                && (record.in_view() || self.state.is_waited_for(host))
         })
     }
 

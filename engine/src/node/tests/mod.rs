@@ -2,11 +2,11 @@
 
 mod corosync;
 mod file;
-mod first_release;
 mod in_flight;
 mod incompatible;
 mod large;
 mod names;
+mod outdated;
 mod requests;
 mod transfer;
 mod watchdog;

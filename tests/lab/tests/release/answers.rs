@@ -107,7 +107,10 @@ impl Answer {
             _ => new == old,
         };
         let keeps_output = match kind {
-            Kind::Metrics => old.output.iter().all(|series| self.output.contains(series)),
+            Kind::Metrics => {
+                let removed = include_str!("../../../release/removed.txt").lines();
+                old.output.iter().all(|series| self.output.contains(series) || removed.clone().any(|it| it == series))
+            }
             _ => self.output.len() == old.output.len() && self.output.iter().zip(&old.output).all(same),
         };
         (self.status, &self.errors) == (old.status, &old.errors) && keeps_output

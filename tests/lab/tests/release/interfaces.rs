@@ -49,8 +49,10 @@ fn programs() -> Result<()> {
     samples.into_iter().try_for_each(|sample| keeps(&old, &new, sample))
 }
 
+/// The commands and flags that were removed. The other lines are metrics.
 fn removed() -> Result<BTreeSet<String>> {
-    Ok(files::exceptions("removed.txt")?.into_iter().map(|item| item.line).collect())
+    let lines = files::exceptions("removed.txt")?.into_iter().map(|item| item.line);
+    Ok(lines.filter(|line| !line.starts_with("belay_")).collect())
 }
 
 fn coverage() -> Result<()> {
