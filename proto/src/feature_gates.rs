@@ -50,8 +50,6 @@ rules! {
         StartsByHandAreForbidden,
         /// A guest that panicked while its VM was frozen was not recovered when it was unfrozen.
         PanicsAreRecoveredAfterFreeze,
-        /// A member that could not read the snapshot answered the round and then sent nothing, like a hung daemon.
-        MembersSayWhatTheyCannotRead,
     }
     // The other gates of release 0.2.0.
     SERVICES {
@@ -99,20 +97,8 @@ rules! {
         RestartedHostsKeepTheirVms,
         /// A service started with its own priority, even if a more important one depended on it.
         DependantsLendPriority,
-        /// After all daemons were down, any member's clock could set the time, so timeouts could expire too soon.
-        EarliestClockAfterOutage,
         /// A host with an extra copy of a VM could leave as an empty one.
         CopiesKeepHostsFromLeaving,
-        /// With `two_node`, a `Hello` did not list the rounds through which its state had passed.
-        SurvivorsNameTheirRounds,
-        /// An entry had to fit into one message.
-        LargeTextsTravelInParts,
-        /// Snapshots were sent uncompressed, and their receivers sent no heartbeats meanwhile.
-        SnapshotsAreCompressed,
-        /// A host did not say which keys its corosync has.
-        HostsReportTheirKeys,
-        /// `corosync.conf` had shorter timeouts for pings, and left a second link to corosync's defaults.
-        LinksHaveSafeTimeouts,
         /// The plans ran once per entry, instead of repeating until nothing more is decided.
         PlansRepeat,
         /// The guard refused a migration that joins another service of the group while the group was still split.
@@ -135,8 +121,6 @@ rules! {
         VmsComeBackAsTheyWere,
         /// A renamed VM was treated as a new VM.
         RenamedVmsKeepTheirPast,
-        /// Only the VM's own host kept it defined, even if its TPM was on shared storage.
-        SharedTpmsAreDefinedEverywhere,
         /// The guard refused to resume a guest after a migration while the service that it needs was down.
         HaltedGuestsResumeWithoutDependency,
         /// With `two_node`, a new boot id of an incompatible member was taken as proof that it runs nothing.
@@ -147,8 +131,6 @@ rules! {
         MigratedCopiesAreSought,
         /// A VM whose host was lost during its first start counted as never run, so an older TPM could be used.
         FirstStartsMayHaveRun,
-        /// A member that was reported as unresponsive did not answer before its next heartbeat.
-        SilentMembersAnswerAtOnce,
         /// The failback of a VM named the host's last maintenance as its cause. A stop for a departing host, and a
         /// start after `belay stop`, named only the VM's own last event.
         CausesAreDirect,
@@ -228,13 +210,9 @@ rules! {
         ShutdownsMigrateAnew,
         /// An enable that found leftovers of a failed stop had their host fenced, even twice within an hour.
         EnableFencesNoHost,
-        /// No host reported a program that ran without its service, or the return of a link.
-        IdleHostsWatchServices,
         /// Two events about modes and migrations were worded differently, and the event at the end of maintenance
         /// counted VMs that had not left.
         ReturningVmsAreCounted,
-        /// A webhook always got plain JSON, without headers.
-        WebhooksHaveFormats,
         /// A fence device that reported a running member as off raised an alarm, but was still accepted as proof when
         /// that host was lost.
         FalseOffBarsDevices,
@@ -250,13 +228,9 @@ rules! {
         BlocklistsFence,
         /// A member was fenced even if Ceph or DRBD could not do without it.
         StorageMayNeedAHost,
-        /// A VM started although another VM was using its disk.
-        DisksAreClaimed,
         /// Three plans each decided by themselves to fence a member, and storage fencing ignored working guests, free
         /// memory and `belay lock`.
         FencingIsWeighed,
-        /// When the quorum returned, the hosts that were still absent were fenced at once.
-        RegainedQuorumWaitsForHosts,
         /// A stop was ordered although libvirt was unresponsive, and the guest was then considered down although it was
         /// never asked to shut down.
         StopsNeedLibvirt,
@@ -282,10 +256,6 @@ rules! {
         PatchWaitsForRestartedVms,
         /// A rolling update kept its host in maintenance although a service had no other host.
         PatchGivesItsHostBack,
-        /// A service started although its program was known to run on another host.
-        RunningProgramsHoldStarts,
-        /// A host whose resource agent was dead counted as ready for services.
-        DeadAgentsTakeNoServices,
         /// Checks that had found a problem were repeated only after 15 minutes.
         ChecksBackOff,
         /// With `two_node`, a late report from a discarded history made the cluster ignore the checks of that host.
@@ -296,9 +266,6 @@ rules! {
         UnverifiedHostsHoldStarts,
         /// Wait reasons, the faults of VMs and the events about both were stored as sentences.
         ReasonsAreData,
-        /// The alarm about different corosync keys listed the hosts whose key differed from that of the first host,
-        /// even if they were the majority.
-        KeyAlarmFollowsMajority,
         /// Hosts did not report their CPU, huge pages and link, or what prevents the migration of a VM. Placement saw one
         /// pool of memory on each host, all of which VMs could use.
         HardwareCounts,

@@ -8,7 +8,6 @@ mod difference;
 mod take_over;
 
 use crate::model::{Cluster, Node};
-use belay_proto::{FeatureGate, Protocol};
 use std::fmt::Write;
 
 pub(crate) use addresses::conflicts;
@@ -22,12 +21,9 @@ pub const FIRST_PORT: u32 = 5405;
 /// The name of the quorum device through which `belayd` tells corosync that it has won the witness's vote.
 pub const DEVICE_MODEL: &str = "belay";
 
-/// libknet 1.27 rejects a shorter ping timeout, and corosync 3.1.8 then fails to start. `corosync -t` does not detect
-/// that.
-const SHORTEST_PING_TIMEOUT_MS: u32 = 200;
-/// libknet checks its links every 200 ms. With a timeout of only 200 ms, one late check would mark a healthy link as
-/// down.
-const SAFE_PING_TIMEOUT_MS: u32 = 250;
+/// libknet checks its links every 200 ms, so with a timeout of only 200 ms, one late check would mark a healthy link as
+/// down. libknet 1.27 rejects a still shorter one, and corosync 3.1.8 then fails to start, although `corosync -t` passes.
+const SHORTEST_PING_TIMEOUT_MS: u32 = 250;
 
 /// A fixed packet size: the minimum MTU of IPv6, which any network that carries IPv6 supports.
 ///
@@ -69,20 +65,14 @@ pub fn mask(text: &str) -> String {
 }
 
 /// The text of `corosync.conf`, the same on every host.
+///
+/// A change of this text needs a feature gate, because Belay asks corosync to reload only when all hosts have the same
+/// file.
 #[must_use]
 pub fn write(cluster: &Cluster, encrypted: bool) -> String {
-    write_for(Protocol::NEWEST, cluster, encrypted)
-}
-
-/// The `corosync.conf` for a cluster that uses this protocol.
-///
-/// During an upgrade, newer hosts must write the same text as older ones, because Belay asks corosync to reload only
-/// when all hosts have the same file.
-#[must_use]
-pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> String {
     let (cipher, hash) = if encrypted { ("aes256", "sha256") } else { ("none", "none") };
     let second_link = cluster.has_two_links();
-    let links = link_settings(protocol, cluster.totem.token_ms, second_link);
+    let links = link_settings(cluster.totem.token_ms, second_link);
     let mut text = format!(
         "{MARK}\n\
          totem {{\n  version: 2\n  cluster_name: {}\n  transport: knet\n  token: {}\n  token_coefficient: 0\n  \
@@ -97,7 +87,7 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
             text,
             "  device {{\n    model: net\n    votes: 1\n    net {{\n      host: {host}\n      algorithm: ffsplit\n    }}\n  }}\n"
         );
-    } else if cluster.tie_breaker().is_some() && protocol.has(FeatureGate::WitnessesVote) {
+    } else if cluster.tie_breaker().is_some() {
         // `belayd` is the device. The timeouts say how long its vote outlives it.
         let _ = write!(
             text,
@@ -134,20 +124,14 @@ pub fn write_for(protocol: Protocol, cluster: &Cluster, encrypted: bool) -> Stri
 ///
 /// Two links get corosync's default values. They are written out because, up to corosync 3.1.10, a reload derives them
 /// from the previous token.
-fn link_settings(protocol: Protocol, token_ms: u32, second_link: bool) -> String {
+fn link_settings(token_ms: u32, second_link: bool) -> String {
     let (interval, timeout) = if second_link { (token_ms / 4, token_ms / 2) } else { (token_ms / 5, token_ms) };
-    let is_safe = protocol.has(FeatureGate::LinksHaveSafeTimeouts);
-    let least = if is_safe { SAFE_PING_TIMEOUT_MS } else { SHORTEST_PING_TIMEOUT_MS };
     let link = |number: u8| {
         format!(
             "  interface {{\n    linknumber: {number}\n    knet_ping_interval: {interval}\n    knet_ping_timeout: {}\n  }}\n",
-            timeout.max(least)
+            timeout.max(SHORTEST_PING_TIMEOUT_MS)
         )
     };
-    // Write the same text as older members, unless its ping timeout is so short that corosync would not start.
-    if !is_safe && timeout >= SHORTEST_PING_TIMEOUT_MS {
-        return if second_link { String::new() } else { link(0) };
-    }
     let links: String = (0..=u8::from(second_link)).map(link).collect();
     format!("  knet_mtu: {PACKET_BYTES}\n{links}")
 }

@@ -3,11 +3,8 @@
 use super::consistency::rolls;
 use super::written::{Dice, file};
 use super::{model, said, with};
-use belay_config::corosync::{
-    differences, is_encrypted, is_example, is_ours, keeping, losses, unusable, write, write_for,
-};
+use belay_config::corosync::{differences, is_encrypted, is_example, is_ours, keeping, losses, unusable, write};
 use belay_config::{Cluster, edit, read, read_bytes};
-use belay_proto::Protocol;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
@@ -47,7 +44,6 @@ fn a_tie_breaker_is_a_device_with_one_vote() {
     let cluster = model(&PAIR.replace(r#"<cman two_node="1" expected_votes="1"/>"#, &witness));
     let text = write(&cluster, true);
     assert!(text.contains("model: belay\n    votes: 1\n") && !text.contains("two_node"), "{text}");
-    assert!(!write_for(Protocol::V0_3, &cluster, true).contains("model: belay"));
     assert_eq!(differences(&cluster, &text), Vec::<String>::new());
     let by_hand = text.replace("belay\n    votes: 1", "belay").replace("  device {", "  wait_for_all: 1\n  device {");
     assert_eq!(
@@ -185,26 +181,12 @@ fn corosync_accepts_the_file_of_each_valid_configuration() {
 
 #[test]
 fn each_link_has_a_ping_timeout_that_libknet_takes() {
-    let timeouts = |protocol, conf: &str, token: &str| {
-        let text = write_for(protocol, &model(&conf.replace("600", token)), false);
+    let timeouts = |conf: &str, token: &str| {
+        let text = write(&model(&conf.replace("600", token)), false);
         text.lines().filter_map(|line| line.trim().strip_prefix("knet_ping_timeout: ")).collect::<Vec<_>>().join(" ")
     };
-    for protocol in [Protocol::FIRST, Protocol::LOCAL_STATE] {
-        assert_eq!(timeouts(protocol, &with("<totem token='600'/>"), "127"), "200");
-        assert_eq!(timeouts(protocol, PAIR, "399"), "200 200");
-    }
-    assert_eq!(
-        [timeouts(Protocol::SERVICES, PAIR, "3000"), timeouts(Protocol::SERVICES, PAIR, "500")],
-        ["1500 1500", "250 250"]
-    );
-    assert_eq!(timeouts(Protocol::SERVICES, PAIR, "399"), "250 250");
-}
-
-#[test]
-fn beside_older_members_the_file_is_theirs() {
-    insta::assert_snapshot!("two_networks_released", write_for(Protocol::FIRST, &model(PAIR), true));
-    let one = model(&with(""));
-    assert_eq!(write_for(Protocol::FIRST, &one, true), write(&one, true).replace("  knet_mtu: 1280\n", ""));
+    assert_eq!([timeouts(PAIR, "3000"), timeouts(PAIR, "500")], ["1500 1500", "250 250"]);
+    assert_eq!(timeouts(PAIR, "399"), "250 250");
 }
 
 fn resolve(name: &str) -> Vec<IpAddr> {

@@ -63,7 +63,6 @@ impl Shell {
                 Action::SaveConfig { version, text, replace_file } => self.archive_config(version, text, replace_file),
                 Action::MaintainCorosync(work) => self.maintain_corosync(work),
                 Action::SaveDefinition { vm, version, text } => definitions.push((vm, version, text)),
-                Action::GiveUp => super::reset::give_up(),
                 Action::PowerOff => self.power_off(),
                 Action::Reboot => self.reboot(),
                 Action::WatchHealth(list) => self.sensors.watch(list),

@@ -59,7 +59,6 @@ impl Shell {
         let me = self.node.identity().node;
         let (Some(config), known) = (state.config().cloned(), state.corosync_file(me).cloned()) else { return };
         let (reports, folder) = (self.node_events.clone(), self.settings.state_dir.clone());
-        let reports_keys = state.protocol().has(FeatureGate::HostsReportTheirKeys);
         // Only systemd can start the program that makes them.
         let may_get_keys = state.protocol().has(FeatureGate::DefaultsAreSafe) && self.is_service_of_a_host();
         spawn_blocking(move || {
@@ -75,7 +74,7 @@ impl Shell {
             let mut file = maintain(Path::new(FILE), &work, &config, |old, new| {
                 check_reachability(old, new, &config, me).and_then(|()| check_with_corosync(new, own, &folder))
             });
-            file.migration_keys = reports_keys && migration_keys::usable();
+            file.migration_keys = migration_keys::usable();
             file.wants_migration_keys = may_get_keys && migration_keys::wanted();
             // Report only a change. Sending fails only if the main loop has exited, here and below.
             if known.as_ref() != Some(&file) {

@@ -11,23 +11,8 @@ use crate::watchdog::{RequiredTimeout, failed_reset, reset_reason};
 use belay_config::model::WatchdogUse;
 use belay_engine::node::Event;
 use belay_proto::entry::EntryPayload;
-use belay_proto::{FeatureGate, Index, Span};
+use belay_proto::{Index, Span};
 use std::time::Duration;
-
-/// The exit status after which systemd does not restart the daemon (`RestartPreventExitStatus`).
-const GAVE_UP: i32 = 79;
-
-/// Exits immediately, so that the other hosts fence this one for its hung storage.
-///
-/// Only older protocols need this, because they never fence a host whose daemon answers. The reason is already in the
-/// history.
-pub(super) fn give_up() -> ! {
-    tracing::error!(
-        "belayd exits and will not be restarted, so that the other hosts fence this host; for the reason, run: belay \
-         events"
-    );
-    std::process::exit(GAVE_UP)
-}
 
 impl Shell {
     /// Whether this daemon is the systemd service of a real host. In the demo the hosts are processes on a developer's
@@ -119,13 +104,7 @@ impl Shell {
         let state = self.node.state();
         let need = state.config().and_then(|config| self.required_timeout(config.fence_daemon.watchdog_timeout));
         let Some(asked) = need.and_then(|need| self.watchdog.outdated(need)) else { return };
-        if state.protocol().has(FeatureGate::WatchdogsChangeTheirTimeout) {
-            drop(self.node_events.send(Event::Report(EntryPayload::WatchdogOutdated { asked })));
-        } else {
-            let text = "the watchdog's timeout is out of date, so it may reset this host when another host fails: \
-                        restart belayd on each host, or finish the upgrade";
-            self.watchdog.complain(text.to_owned());
-        }
+        drop(self.node_events.send(Event::Report(EntryPayload::WatchdogOutdated { asked })));
     }
 
     /// The timeout that the watchdog needs, or `None` while the ring's timeouts are unknown.

@@ -195,7 +195,7 @@ impl Watchdog {
     }
 
     /// Logs a warning, unless it repeats the previous one.
-    pub(crate) fn complain(&mut self, warning: String) {
+    fn complain(&mut self, warning: String) {
         if warning != self.last_warning {
             tracing::warn!("{warning}");
             self.last_warning = warning;

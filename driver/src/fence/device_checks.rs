@@ -225,7 +225,7 @@ impl DeviceChecks {
                 self.failure = Some((*fault, why.clone()));
             }
             RunEnd::Failed { why, fault } => {
-                if self.failures == 0 && is_refusal(*fault) && !order.lacks_unconfirmed {
+                if self.failures == 0 && is_refusal(*fault) {
                     let first = DeviceProblem { is_unconfirmed: true, ..problem_of(port, *fault, why.clone()) };
                     let problems = order.reported.iter().flatten().cloned().chain([first]).collect();
                     context.out.push(FenceAction::Report(EntryPayload::DevicesChecked { problems, version: None }));

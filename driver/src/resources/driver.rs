@@ -209,7 +209,7 @@ impl ResourceDriver {
     /// Reports whether the agent is dead. This must precede the inventory, which would otherwise make the host look
     /// ready for resource groups for a moment.
     fn review_agent(&mut self, now: Moment) {
-        let shown = self.assignments.resource_groups.as_ref().and_then(|groups| groups.agent_is_dead);
+        let shown = self.assignments.resource_groups.as_ref().map(|groups| groups.agent_is_dead);
         let Some((shown, is_dead)) = shown.zip(self.link.is_dead(now)) else { return };
         if is_dead == shown && self.told_dead.is_none_or(|told| told == is_dead) {
             self.told_dead = None;
@@ -238,9 +238,7 @@ impl ResourceDriver {
             }
             let has_withdrawn_order = task.is_none() && service.call.is_some() && !assigned.mine;
             service.review_unmanaged(facts, has_withdrawn_order || !self.stale_orders.is_empty(), out);
-            if groups.idle_hosts_report {
-                service.review_host(facts, out);
-            }
+            service.review_host(facts, out);
             match task {
                 _ if service.call.is_some() || service.not_before.is_some() => {}
                 Some(task) => service.work(facts, task, out),

@@ -38,7 +38,7 @@ impl Host {
     /// A host whose agent has not answered. The service is stopped.
     fn without_agent() -> Self {
         let config = Arc::new(belay_config::read("cluster.conf", CONF).cluster.unwrap());
-        let trees = Some(ResourceGroups { config, settled: true, idle_hosts_report: true, agent_is_dead: None });
+        let trees = Some(ResourceGroups { config, settled: true, agent_is_dead: false });
         let assignments = Assignments { resource_groups: trees, inventory_wanted: Some(1), ..Assignments::default() };
         let mut host =
             Self { driver: ResourceDriver::new("b".parse().unwrap()), now: Moment(0), assignments, last_call: 0 };
@@ -79,7 +79,9 @@ impl Host {
             ResourceAction::Report(EntryPayload::Inventory { running, .. }) => format!("inventory {running:?}"),
             ResourceAction::Report(other) => unreachable!("{other:?}"),
         };
-        self.driver.step(self.now, event).into_iter().map(words).collect()
+        let is_about_agent =
+            |action: &ResourceAction| matches!(action, ResourceAction::Report(EntryPayload::ResourceAgent { .. }));
+        self.driver.step(self.now, event).into_iter().filter(|action| !is_about_agent(action)).map(words).collect()
     }
 
     fn assign(&mut self, epoch: u64, state: ServiceState, work: Option<fn(ServiceWork) -> WorkKind>) -> Vec<String> {

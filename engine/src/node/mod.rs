@@ -29,7 +29,7 @@ use replica::{Missed, Replica};
 pub use status::Summary;
 use step::Step;
 pub use step::{Action, Event, HistoryGeneration, Identity, Now, PersistRecord};
-use tasks::{ClientRequest, NodeTasks, heartbeat, storage};
+use tasks::{ClientRequest, NodeTasks, heartbeat};
 
 /// How often a member sends a heartbeat.
 pub const HEARTBEAT_MS: u64 = 1000;
@@ -209,7 +209,6 @@ impl Node {
 
         // Shutdown and departure. The watchdog comes first, because this host must not leave while it is armed.
         tasks.lease.arm_or_disarm_watchdog(replica, step);
-        storage::exit_if_to_be_fenced(replica, step);
         tasks.power_off.obey(replica, step);
         tasks.leaving.advance(replica, step, &mut tasks.drivers, tasks.ring_stop.has_begun());
         if tasks.leaving.has_left() {

@@ -274,9 +274,6 @@ pub enum Action {
         /// When the lease and the ride-out time have expired.
         until_ms: u64,
     },
-    /// Exit the daemon at once and do not restart it, so that this host is fenced for its hanging storage. Only older
-    /// protocols need this, because they never fence a host whose daemon answers.
-    GiveUp,
     /// Ask the operating system to reboot this host cleanly.
     Reboot,
     /// Ask the operating system to restart libvirt, unless an administrator has stopped it.

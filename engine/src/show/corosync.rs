@@ -2,8 +2,8 @@
 
 use crate::overview::Overview;
 use crate::state::corosync::{Corosync, trouble_text, unread_text};
+use belay_proto::NodeId;
 use belay_proto::alarm::{Alarm, AlarmKind};
-use belay_proto::{FeatureGate, NodeId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -71,12 +71,6 @@ fn key_alarm(corosync: &Corosync, overview: Overview<'_>) -> Option<Alarm> {
     } else {
         format!("copy it from {source} to {} with scp -p", others.join(", "))
     };
-    // Hosts of an older release raise this alarm too, and all must list the same hosts. The text is right either way.
-    let hosts = if overview.context.has(FeatureGate::KeyAlarmFollowsMajority) {
-        others.clone()
-    } else {
-        hosts_without(with_key().next()?.1)
-    };
     let risk = if corosync.is_encrypted() {
         "until then, do not restart corosync on a host with a different key, because it could not rejoin"
     } else {
@@ -87,6 +81,6 @@ fn key_alarm(corosync: &Corosync, overview: Overview<'_>) -> Option<Alarm> {
             "/etc/corosync/authkey on {} is missing or differs from the one on {source}: {advice}; {risk}",
             others.join(", ")
         );
-        AlarmKind::AuthkeyDiffers.alarm(text).on(hosts)
+        AlarmKind::AuthkeyDiffers.alarm(text).on(others.clone())
     })
 }

@@ -3,7 +3,7 @@
 use crate::plan::member_fencing::{self, Fault, FencingAssessment, NoGain};
 use crate::state::State;
 use belay_proto::text::several;
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, Span, Timestamp};
 use std::collections::BTreeSet;
 
 pub(super) const PREVENT: &str = "To prevent that, run: belay disarm --for 1h --reason repair";
@@ -16,11 +16,6 @@ pub(super) fn outlook(state: &State, host: NodeId, fault: Fault, now: Timestamp)
 
 fn describe(state: &State, host: NodeId, assessment: &FencingAssessment<'_>, now: Timestamp) -> String {
     let name = state.node_name(host);
-    if !state.protocol().has(FeatureGate::FencingIsWeighed) {
-        return format!(
-            "Until all hosts are upgraded, Belay may fence {name}, which kills everything on it. {PREVENT}"
-        );
-    }
     let down: BTreeSet<_> = assessment.outages.iter().map(|it| it.service.to_string()).collect();
     let down = several(&Vec::from_iter(down));
     let names = |spares_host| {

@@ -11,7 +11,7 @@ use belay_proto::control::{Copy, CopyFate, MemberStatus, ServiceStatus, WhyReply
 use belay_proto::entry::Departure;
 use belay_proto::guest::{Crashes, Screenshot};
 use belay_proto::migration::MigrationStatus;
-use belay_proto::{FeatureGate, NodeId, ServiceName, ServiceState, Timestamp};
+use belay_proto::{NodeId, ServiceName, ServiceState, Timestamp};
 use std::collections::BTreeMap;
 
 impl State {
@@ -111,10 +111,8 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now:
     if let Some(evacuation) = &record.evacuation {
         let next = if evacuation.has_failed {
             "it is not fenced while something works there"
-        } else if context.has(FeatureGate::FencingIsWeighed) {
-            "all else leaves, and then it is fenced unless something that works has to stay"
         } else {
-            "all else leaves, and then it is fenced"
+            "all else leaves, and then it is fenced unless something that works has to stay"
         };
         return format!("{}; {next}", evacuation.describe());
     }
@@ -159,11 +157,7 @@ fn service_status(state: &State, name: &ServiceName, record: &ServiceRecord) -> 
         partial: !record.resource_group.stopped.is_empty(),
         owner: record.phase.owner(),
         last_owner: record.last_owner,
-        ran_on: if state.protocol().has(FeatureGate::LocalStateFollows) {
-            record.host_history.ran_on
-        } else {
-            record.last_owner
-        },
+        ran_on: record.host_history.ran_on,
         migration: match record.phase {
             Phase::Migrating { to, .. } => Some(MigrationStatus { to, transfer: record.transfer.map(|(it, _)| it) }),
             _ => None,

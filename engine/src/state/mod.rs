@@ -78,7 +78,7 @@ use belay_proto::control::{Disarmed, Verdict};
 use belay_proto::entry::View;
 use belay_proto::ring::{RoundId, SurvivorEvidence};
 use belay_proto::text::clean;
-use belay_proto::{Code, FeatureGate, Index, NodeId, RequestId, ServiceName, Term, Timestamp};
+use belay_proto::{Code, Index, NodeId, RequestId, ServiceName, Term, Timestamp};
 use checks::Checks;
 use context::Context;
 use corosync::Corosync;
@@ -330,9 +330,7 @@ impl State {
     /// synchronisation round uses it to choose which of the two histories to keep.
     pub(crate) fn survivor_evidence(&self, me: NodeId) -> Option<SurvivorEvidence> {
         let mut outlived = self.context.two_node().then(|| self.membership.survivor_evidence(me))??;
-        if self.context.has(FeatureGate::SurvivorsNameTheirRounds) {
-            outlived.passed = self.rounds.range(..self.term).map(|(_, round)| *round).collect();
-        }
+        outlived.passed = self.rounds.range(..self.term).map(|(_, round)| *round).collect();
         Some(outlived)
     }
 

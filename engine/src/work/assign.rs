@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_config::model::Service;
-use belay_proto::{FeatureGate, Index, NodeId, OwnershipEpoch, ServiceName, Span};
+use belay_proto::{Index, NodeId, OwnershipEpoch, ServiceName, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -53,10 +53,6 @@ impl State {
         let migrations = Migrations::of(self.overview(), me);
         changed |= migrations != assignments.migrations;
         assignments.migrations = migrations;
-        let withdraws_stops = self.overview().context.has(belay_proto::FeatureGate::StopsNeedLibvirt);
-        changed |= std::mem::replace(&mut assignments.withdraws_stops, withdraws_stops) != withdraws_stops;
-        let hardware_counts = self.overview().context.has(FeatureGate::HardwareCounts);
-        changed |= std::mem::replace(&mut assignments.hardware_counts, hardware_counts) != hardware_counts;
         if let Some(config) = self.overview().context.cluster().filter(|config| config.name != assignments.cluster) {
             assignments.cluster.clone_from(&config.name);
             changed = true;
@@ -175,8 +171,7 @@ fn assign_unmanaged(state: &State, me: NodeId, assignments: &mut Assignments) ->
     let others = membership.iter().filter(|(id, node)| *id != me && !node.unmanaged.domains.is_empty());
     let elsewhere: Vec<_> = others.map(|(_, node)| node.unmanaged.domains.clone()).collect();
     let own = membership.get(me).map(|node| node.unmanaged.domains.clone()).unwrap_or_default();
-    let has_claims = state.protocol().has(FeatureGate::DisksAreClaimed);
-    let disks = if has_claims { membership.get(me).map(|node| node.unmanaged.disks.clone()) } else { None };
+    let disks = membership.get(me).map(|node| node.unmanaged.disks.clone());
     let changed = own != assignments.unmanaged_domains
         || elsewhere != assignments.unprotected_elsewhere
         || disks != assignments.unprotected_disks;
@@ -230,12 +225,12 @@ fn assigned(
         manual_start_host: record.manual_start_host(),
         frozen: record.frozen,
         paused: record.guest_pause().is_some(),
-        guest: super::AssignedGuest::of(state.overview().context, me, record, service),
+        guest: super::AssignedGuest::of(me, record, service),
         agent_uri: service.and_then(|service| service.kind.agent_uri()).cloned(),
         uuid: record.uuid.clone(),
         size: if record.phase == (Phase::Starting { owner: me }) { record.size } else { None },
         definition: vms::assigned_definition(state, me, name, record, service),
-        local_state: vms::assigned_local_state(state.local_state(), state.overview(), me, name, record, service),
+        local_state: vms::assigned_local_state(state.local_state(), me, name, record, service),
         tree: AssignedResourceGroup::of(state.overview().context, me, name, record),
     }
 }

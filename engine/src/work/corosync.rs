@@ -29,7 +29,7 @@ impl State {
             return CorosyncWork { stop: files.is_removed(me), ..CorosyncWork::default() };
         };
         let all_reported = members(overview).all(|id| self.corosync_file(id).is_some());
-        let text = all_reported.then(|| corosync::write_for(self.protocol(), config, files.should_encrypt(overview)));
+        let text = all_reported.then(|| corosync::write(config, files.should_encrypt(overview)));
         let first = members(overview).next() == Some(me);
         let replace = files.is_to_be_replaced(me);
         let read = match &text {

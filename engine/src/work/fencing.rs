@@ -11,8 +11,8 @@ use crate::state::fencing::{Attempt, Fencing, Victim, blocklist, switch_on_devic
 use crate::state::membership::Membership;
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Cluster, Device, Node};
+use belay_proto::NodeId;
 use belay_proto::witness::Pulse;
-use belay_proto::{FeatureGate, NodeId};
 use std::sync::Arc;
 
 /// The fence work of one member.
@@ -42,13 +42,9 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
                 return None;
             }
         }
-        let mut checks = state.fence_checks(node, &methods);
+        let checks = state.fence_checks(node, &methods);
         let may_be_off = is_first_try(membership, victim, attempt)
             && membership.node_state(node) == Some(&NodeState::Lost { host_alive: false });
-        if !context.has(FeatureGate::SlowDevicesAreVerified) {
-            // The state does not record whether the victim was on, so assume that once a device may have been switched.
-            checks.was_on = only_ask || !may_be_off;
-        }
         let work = FenceWork {
             victim: node,
             victim_name: context.node_name(node),
@@ -129,10 +125,8 @@ pub(super) fn order_devices(
         let others = overview.membership.iter().filter(|(id, record)| *id != me && record.in_view());
         others.map(|(id, record)| (id, record.devices.as_ref().map_or(&[][..], |report| &report.problems)))
     };
-    let lacks_unconfirmed = !overview.context.has(FeatureGate::BmcsMayFalter);
     let is_current = |order: &DeviceOrder| {
         order.version == config.version
-            && order.lacks_unconfirmed == lacks_unconfirmed
             && order.reported.as_ref() == reported
             && overview.unheard_absentees().eq(order.awaited.iter().copied())
             && members().eq(order.members.iter().map(|(id, presence)| (*id, *presence)))
@@ -151,7 +145,6 @@ pub(super) fn order_devices(
         missed_within: missed_within(config),
         reported: reported.cloned(),
         host: me,
-        lacks_unconfirmed,
         awaited: overview.unheard_absentees().collect(),
         others: others().map(|(id, problems)| (id, problems.to_vec())).collect(),
     }));

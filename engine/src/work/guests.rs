@@ -1,10 +1,9 @@
 //! The settings and state that a host needs for detecting hung VMs.
 
-use crate::state::context::Context;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{GuestHang, Service};
 use belay_proto::guest::Hang;
-use belay_proto::{FeatureGate, NodeId, ServiceState, Span};
+use belay_proto::{NodeId, ServiceState, Span};
 
 /// How a host watches a VM that it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,10 +21,10 @@ pub struct AssignedGuest {
 }
 
 impl AssignedGuest {
-    pub(super) fn of(context: &Context, me: NodeId, record: &ServiceRecord, service: Option<&Service>) -> Option<Self> {
+    pub(super) fn of(me: NodeId, record: &ServiceRecord, service: Option<&Service>) -> Option<Self> {
         let runs_here = record.phase.owner() == Some(me) && record.phase.shown() != ServiceState::Starting;
         let vm = service?.kind.vm()?;
-        (runs_here && context.has(FeatureGate::GuestsAreWatched)).then(|| Self {
+        runs_here.then(|| Self {
             action: vm.guest_hang,
             timeout: vm.hang_timeout,
             program: if record.frozen { None } else { vm.status_program.clone() },

@@ -222,11 +222,11 @@ pub struct AssignedDefinition {
     pub in_file: bool,
     /// If edits are adopted, where the file is that `cluster.conf` names for the VM.
     pub file: Option<AssignedFile>,
-    /// The VM's disks as they were last; none before protocol 4.
+    /// The VM's disks as they were last; none if it has never run.
     pub disks: Option<KnownDisks>,
-    /// The disk claims of a VM that this host owns; none before protocol 13.
+    /// The disk claims of a VM that this host owns.
     pub claims: Option<DiskClaims>,
-    /// For a VM that this host owns, what the cluster knows of its ability to migrate; none before protocol 13.
+    /// For a VM that this host owns, what the cluster knows of its ability to migrate.
     pub mobility: Option<AssignedMobility>,
     /// A differing definition that this host has found in libvirt and reported.
     pub found: Option<DefinitionText>,
@@ -249,8 +249,8 @@ pub struct AssignedDefinition {
     pub witness: Option<String>,
     /// Whether the cluster has not seen the VM's disks yet, and can record that it runs with another definition.
     pub takes_started_with: bool,
-    /// The values that libvirt filled in where the definition leaves something open. `None` before protocol 12.
-    pub choices: Option<belay_proto::definition::Choices>,
+    /// The values that libvirt filled in where the definition leaves something open.
+    pub choices: belay_proto::definition::Choices,
     /// The VM's name before a rename, which libvirt may still use.
     pub former_name: Option<ServiceName>,
 }
@@ -292,10 +292,6 @@ pub struct Assignments {
     pub inventory_wanted: Option<u64>,
     /// Whether the state has the sizes that this host reported. If not, the host must report them again.
     pub facts_known: bool,
-    /// Whether the active protocol can carry huge pages and CPUs. Reports from before that lack them.
-    pub hardware_counts: bool,
-    /// Whether the cluster can withdraw a stop that has not reached libvirt. If not, the host keeps retrying the stop.
-    pub withdraws_stops: bool,
     /// The host has no quorum, and is handing its services over. The stops in `work` are then not the cluster's
     /// decisions, and their epochs may not be committed. So drivers repeat them for as long as they are listed, and do
     /// not remember them as done. Inventories include the VMs that are arriving by migration.
@@ -306,7 +302,7 @@ pub struct Assignments {
     pub unmanaged_domains: DomainsByUuid,
     /// The unmanaged domains of each other host that has any.
     pub unprotected_elsewhere: Vec<DomainsByUuid>,
-    /// The disks of the unprotected domains on this host, as the cluster knows them; none before protocol 13.
+    /// The disks of the unprotected domains on this host, as the cluster knows them.
     pub unprotected_disks: Option<DomainClaims>,
     /// The names and IP addresses of the hosts.
     pub addresses: Arc<Vec<(String, Addresses)>>,
@@ -342,8 +338,6 @@ pub struct DeviceOrder {
     pub host: NodeId,
     /// The problems that the state has from each other member.
     pub others: BTreeMap<NodeId, Vec<DeviceProblem>>,
-    /// The active protocol has no unconfirmed problems, and would raise an alarm for one.
-    pub lacks_unconfirmed: bool,
     /// The absent hosts for which a first start is waiting. A report that one of them is off ends that wait.
     pub awaited: BTreeSet<NodeId>,
 }

@@ -4,7 +4,7 @@ use crate::state::State;
 use crate::state::context::Context;
 use crate::state::services::record::ServiceRecord;
 use belay_config::Validated;
-use belay_proto::{FeatureGate, Index, NodeId, ServiceName};
+use belay_proto::{Index, NodeId, ServiceName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -15,17 +15,14 @@ pub struct ResourceGroups {
     pub config: Arc<Validated>,
     /// Whether that configuration is committed. Until then, no host may reconfigure a running service.
     pub settled: bool,
-    /// Whether all members understand reports about unmanaged programs and links.
-    pub idle_hosts_report: bool,
-    /// Whether the cluster counts this host's resource agent as dead. `None` unless all members understand that report.
-    pub agent_is_dead: Option<bool>,
+    /// Whether the cluster counts this host's resource agent as dead.
+    pub agent_is_dead: bool,
 }
 
 /// Compares pointers first, because the configuration is usually the same object and may have thousands of VMs.
 impl PartialEq for ResourceGroups {
     fn eq(&self, other: &Self) -> bool {
-        (self.settled, self.idle_hosts_report, self.agent_is_dead)
-            == (other.settled, other.idle_hosts_report, other.agent_is_dead)
+        (self.settled, self.agent_is_dead) == (other.settled, other.agent_is_dead)
             && (Arc::ptr_eq(&self.config, &other.config) || self.config == other.config)
     }
 }
@@ -65,10 +62,7 @@ impl ResourceGroups {
         Some(Self {
             config: Arc::clone(config),
             settled: context.configured <= committed,
-            idle_hosts_report: context.has(FeatureGate::IdleHostsWatchServices),
-            agent_is_dead: context
-                .has(FeatureGate::DeadAgentsTakeNoServices)
-                .then(|| state.node(me).is_some_and(|node| node.lacks_resource_agent)),
+            agent_is_dead: state.node(me).is_some_and(|node| node.lacks_resource_agent),
         })
     }
 }
@@ -83,8 +77,7 @@ impl AssignedResourceGroup {
             is_clear: tree.is_clear(),
             failed_here: record.phase.is_stuck_on(me),
             unmanaged_program: tree.unmanaged_programs.get(&me).cloned(),
-            program_counts: context.has(FeatureGate::RunningProgramsHoldStarts)
-                && context.policy(name).is_some_and(|policy| context.allows(policy, me)),
+            program_counts: context.policy(name).is_some_and(|policy| context.allows(policy, me)),
             program_holds_starts: tree.held_by_programs.contains(&me),
             is_tested: tree.is_tested,
         })

@@ -2,7 +2,6 @@
 
 use super::{AssignedDefinition, AssignedFile, AssignedLocalState, AssignedMobility};
 use crate::mutant::{self, Mutant};
-use crate::overview::Overview;
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::definitions::{Definitions, in_cluster};
@@ -28,7 +27,6 @@ pub(super) fn assigned_definition(
     let define = is_last_host || service.phase.may_run_on(me);
     let record = definitions.get(name);
     let found = record.and_then(|record| record.found.get(&me));
-    let sets_aside = context.has(FeatureGate::VmsComeBackAsTheyWere);
     let has_rested = service.host_history.has_rested;
     let undecided = match record {
         Some(record) if service.phase.owner() == Some(me) => {
@@ -51,9 +49,8 @@ pub(super) fn assigned_definition(
         version: record.map_or(0, |record| record.version),
         lists_are_old: !define && service.host_history.snapshots_on.is_some_and(|host| host != me),
         disks: service.host_history.ran_on.map(|_| definitions.disks(name)),
-        claims: (context.has(FeatureGate::DisksAreClaimed) && service.phase.owner() == Some(me))
-            .then(|| service.claims.clone()),
-        mobility: (context.has(FeatureGate::HardwareCounts) && service.phase.owner() == Some(me)).then(|| {
+        claims: (service.phase.owner() == Some(me)).then(|| service.claims.clone()),
+        mobility: (service.phase.owner() == Some(me)).then(|| {
             let has_model = service.guest_cpu.as_ref().is_some_and(GuestCpu::is_model);
             let wants_cpu_model = !has_model && state.overview().membership.cpus_differ();
             let takes_unknown_image = context.has(FeatureGate::DisksAreTheirImages);
@@ -62,8 +59,8 @@ pub(super) fn assigned_definition(
         found: found.map(|found| found.text.clone()),
         reverted: found.is_some_and(|found| found.reverted),
         define,
-        sets_aside,
-        choices: sets_aside.then(|| record.map(|record| record.choices.clone()).unwrap_or_default()),
+        sets_aside: true,
+        choices: record.map(|record| record.choices.clone()).unwrap_or_default(),
         ..AssignedDefinition::default()
     };
     if !definitions.keeps(name, configured?) {
@@ -83,8 +80,7 @@ pub(super) fn assigned_definition(
     }
     // Keep a VM with a shared TPM defined on all hosts. If a migration or start fails on a host where the VM is not
     // defined, libvirt deletes the TPM state.
-    let shares_tpm =
-        context.has(FeatureGate::SharedTpmsAreDefinedEverywhere) && state.local_state().has_shared_tpm(name);
+    let shares_tpm = state.local_state().has_shared_tpm(name);
     let had_it = service.started_with.is_none() && record.is_some_and(|record| Some(record.since) < service.transition);
     let adopts_edits = context.adopts_edits();
     let witness =
@@ -92,11 +88,11 @@ pub(super) fn assigned_definition(
     Some(AssignedDefinition {
         adopts_edits,
         witness: witness.map(str::to_owned),
-        takes_started_with: context.has(FeatureGate::EditsTakeEffect) && definitions.disks(name).is_empty(),
+        takes_started_with: definitions.disks(name).is_empty(),
         text: record.and_then(|record| record.text.clone()),
         started_with: service.started_with.clone(),
         define: vm.define || define || shares_tpm || is_in_libvirt,
-        ended_here: sets_aside && had_it && is_last_host && service.phase.owner().is_none(),
+        ended_here: had_it && is_last_host && service.phase.owner().is_none(),
         former_name: record.and_then(|record| record.former_name.clone()),
         ..own
     })
@@ -114,14 +110,13 @@ pub(super) fn definition_for_start(
 /// The local state for the host that runs a VM or ran it last. `None` for all other hosts.
 pub(super) fn assigned_local_state(
     local_state: &AllLocalState,
-    overview: Overview<'_>,
     me: NodeId,
     name: &ServiceName,
     record: &ServiceRecord,
     configured: Option<&Service>,
 ) -> Option<AssignedLocalState> {
     configured?.kind.vm()?;
-    let reports = overview.context.has(FeatureGate::LocalStateFollows) && record.kept_on() == Some(me);
+    let reports = record.kept_on() == Some(me);
     let has_snapshots = knows_snapshots(record, me, local_state.has_snapshots(name));
     reports.then(|| AssignedLocalState { carried: local_state.of(name), has_snapshots })
 }
@@ -140,7 +135,7 @@ pub(super) fn local_state_for_work(
     let resumes = record.resumes || record.host_history.saved_on == Some(me);
     let carried = local_state.of(name);
     let older = local_state.older_of(name);
-    let claims = context.has(FeatureGate::DisksAreClaimed).then(|| record.claims.clone());
+    let claims = Some(record.claims.clone());
     let witness = context.cluster().and_then(|config| config.witness_device()).map(str::to_owned);
     let has_rested = record.host_history.has_rested;
     LocalState {

@@ -5,7 +5,6 @@ use super::{
     View, WorkOutcome,
 };
 use crate::fence_fault::{DeviceFault, MethodFault};
-use crate::pause::PauseReason;
 use crate::{Protocol, Since};
 
 crate::since! {
@@ -72,7 +71,7 @@ impl EntryPayload {
         }
     }
 
-    /// Converts a report to the closest equivalent that members with this protocol understand.
+    /// Converts a report to the closest equivalent that members with this protocol understand, if this build runs it.
     #[must_use]
     pub fn for_members_with(mut self, protocol: Protocol) -> Self {
         self.drop_newer_fields(protocol);
@@ -82,50 +81,6 @@ impl EntryPayload {
         if let Self::Checked { found: Some(found), .. } = &mut self {
             // Drop only the findings that are too new. Without the report, the round of checks would never complete.
             found.retain(|found| protocol.carries(found));
-        }
-        if let Self::Outcome { outcome: outcome @ WorkOutcome::Killed, .. } = &mut self
-            && !protocol.carries(&*outcome)
-        {
-            *outcome = WorkOutcome::Stopped;
-        }
-        if let Self::Outcome { outcome, .. } = &mut self
-            && !protocol.carries(&*outcome)
-        {
-            match outcome {
-                WorkOutcome::DiskLocked(held) => *outcome = WorkOutcome::StartFailed { reason: held.error.clone() },
-                WorkOutcome::StopNotDelivered { reason } => {
-                    *outcome = WorkOutcome::StopFailed { reason: reason.clone() }
-                }
-                WorkOutcome::MigrationPostponed { job, .. } => {
-                    *outcome = WorkOutcome::MigrateEnded { ok: false, reason: format!("its {job} was running") };
-                }
-                _ => {}
-            }
-        }
-        if !protocol.carries(&self) {
-            match &mut self {
-                Self::Outcome { outcome: outcome @ WorkOutcome::Received { .. }, .. } => {
-                    *outcome = WorkOutcome::Looked { running: false };
-                }
-                Self::Outcome { outcome: outcome @ WorkOutcome::NeedsDisks { .. }, .. } => {
-                    *outcome = WorkOutcome::StartFailed { reason: "the cluster has not granted its disks".to_owned() };
-                }
-                Self::Observation {
-                    seen: Observation::Gone { why: why @ (GoneReason::Interrupted | GoneReason::Halted) },
-                    ..
-                } => *why = GoneReason::Migrated,
-                Self::Observation { seen: seen @ Observation::HaltedCopy, .. } => *seen = Observation::Running,
-                Self::Observation { seen: seen @ Observation::Panicked { restarted: true }, .. } => {
-                    *seen = Observation::Rebooted
-                }
-                Self::Observation { seen: seen @ Observation::Panicked { restarted: false }, .. } => {
-                    *seen = Observation::Paused { why: PauseReason::Crashed };
-                }
-                Self::Observation { seen: Observation::Gone { why: why @ GoneReason::Saved }, .. } => {
-                    *why = GoneReason::Died
-                }
-                _ => {}
-            }
         }
         self
     }

@@ -124,7 +124,6 @@ impl Fed {
                     | Action::ArmWatchdog { .. }
                     | Action::DisarmWatchdog
                     | Action::FeedWatchdog { .. }
-                    | Action::GiveUp
                     | Action::Reboot
                     | Action::WatchHealth(_)
                     | Action::Patch

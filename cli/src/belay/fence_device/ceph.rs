@@ -3,17 +3,14 @@
 
 use crate::shared::config::edits::set;
 use crate::shared::config::fence_agents;
-use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::Failure;
 use belay_config::Cluster;
 use belay_config::edit::{Attributes, Edit, Subject};
 use belay_config::model::{BLOCKLIST_AGENT, BmcOnly, Device, FenceDevice, Method, Node, WatchdogUse};
-use belay_proto::FeatureGate;
 use belay_system::address::addresses_in_time;
 use belay_system::program::Program;
 use serde_json::Value;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 const DEVICE: &str = "ceph-blocklist";
@@ -38,17 +35,7 @@ against the blocklist, remove it with: ceph auth rm client.belay-fence
 ";
 
 /// Creates the Ceph key unless this is a dry run, and returns the edits that the configuration still needs.
-pub(super) fn set_up(
-    socket: &Path,
-    cluster: &Cluster,
-    aliases: &[String],
-    dry_run: bool,
-) -> Result<Vec<Edit>, Failure> {
-    if !protocol_in_force(socket)?.has(FeatureGate::BlocklistsFence) {
-        return Err(Failure::of(
-            "Belay is older on some hosts, and cannot use Ceph's blocklist: upgrade those hosts first",
-        ));
-    }
+pub(super) fn set_up(cluster: &Cluster, aliases: &[String], dry_run: bool) -> Result<Vec<Edit>, Failure> {
     if cluster.nodes.len() < 3 {
         return Err(Failure::of(
             "the blocklist needs three hosts, because each of two could blocklist the other: add a PDU instead",

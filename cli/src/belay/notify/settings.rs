@@ -4,13 +4,11 @@
 use crate::shared::config::change::Change;
 use crate::shared::config::change::{self, ActiveConfig, Approval, Outcome};
 use crate::shared::config::findings::cluster_of;
-use crate::shared::config::versions::protocol_in_force;
 use crate::shared::config::{edits, lists, secret_files};
 use crate::shared::console::{Console, Failure, plain};
 use belay_config::edit::{Attributes, Subject};
-use belay_config::model::{Notifications, WebhookFormat};
+use belay_config::model::Notifications;
 use belay_config::template::secret_from_file;
-use belay_proto::FeatureGate;
 use clap::Subcommand;
 use serde_json::json;
 use std::io::{self, IsTerminal, Read};
@@ -74,15 +72,10 @@ fn show(now: &Notifications, console: &mut Console) -> Result<(), Failure> {
 
 fn set(socket: &Path, words: &[String], approval: Approval, console: &mut Console) -> Result<Outcome, Failure> {
     let settings = read_settings(words, console)?;
-    change::apply_anew(socket, |active, console| change_of(socket, active, &settings, console), approval, console)
+    change::apply_anew(socket, |active, _| change_of(active, &settings), approval, console)
 }
 
-fn change_of(
-    socket: &Path,
-    in_force: &ActiveConfig,
-    settings: &Attributes,
-    console: &mut Console,
-) -> Result<Change, Failure> {
+fn change_of(in_force: &ActiveConfig, settings: &Attributes) -> Result<Change, Failure> {
     let change = in_force.edited(&edits::set(&Subject::Notifications, settings.clone()))?;
     if let Ok(cluster) = cluster_of(&change.text) {
         let new = cluster.notifications;
@@ -93,10 +86,6 @@ fn change_of(
             return Err(Failure::of(format!(
                 "the new webhook would get the {name} of the old one. Enter it again, or remove it with {name}="
             )));
-        }
-        let is_plain = new.format == WebhookFormat::Json && new.headers.is_empty() && new.body.is_none();
-        if !is_plain && !protocol_in_force(socket)?.has(FeatureGate::WebhooksHaveFormats) {
-            console.print_error("warning: hosts with an older Belay send plain JSON without headers: upgrade them");
         }
     }
     Ok(change)

@@ -9,14 +9,13 @@ use crate::shared::checks::WAIT;
 use crate::shared::config::change::{self, Approval, Outcome};
 use crate::shared::config::edits::{Setting, make, set, setting};
 use crate::shared::config::if_needed::IdempotentOptions;
-use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure};
 use crate::shared::daemon::{connect, named_service};
 use crate::shared::{names, service_check};
 use belay_config::edit::{Edit, Subject};
 use belay_proto::control::ServiceStatus;
 use belay_proto::text::word;
-use belay_proto::{FeatureGate, ServiceName, ServiceState, Span};
+use belay_proto::{ServiceName, ServiceState, Span};
 use clap::Subcommand;
 use resources::Resources;
 use std::convert::identity;
@@ -135,11 +134,6 @@ fn add(
     let name = name.strip_prefix("service:").unwrap_or(name);
     let service =
         ServiceName::of_kind(ServiceName::RESOURCE_GROUP, name).map_err(|error| Failure::with_status(2, error))?;
-    if !protocol_in_force(socket)?.has(FeatureGate::ServicesRun) {
-        let text = "the cluster runs no services until all of its hosts have this version of Belay; see which \
-                    are older with: belay status";
-        return Err(Failure::of(text));
-    }
     let edits = [Edit::AddService(name.to_owned(), settings, resources.elements(name))];
     if how.is_done(socket, service.as_str(), &edits, console)? {
         return Ok(0);

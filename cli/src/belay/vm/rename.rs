@@ -5,7 +5,6 @@
 use super::definition::Vm;
 use crate::shared::config::change::{self, ActiveConfig, Approval, Change, Definitions};
 use crate::shared::config::difference::{Named, print_difference};
-use crate::shared::config::versions::protocol_in_force;
 use crate::shared::console::{Console, Failure, declines};
 use crate::shared::daemon::connect_and_warn;
 use crate::shared::service_check;
@@ -14,7 +13,7 @@ use belay_config::definition::{VmDefinition, with_name};
 use belay_config::edit::Edit;
 use belay_config::model::Definition;
 use belay_proto::text::word;
-use belay_proto::{FeatureGate, ServiceName, ServiceState};
+use belay_proto::{ServiceName, ServiceState};
 
 pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: &mut Console) -> Result<u8, Failure> {
     let in_force = ActiveConfig::ask(old.socket)?;
@@ -46,9 +45,7 @@ pub(super) fn run(old: &Vm<'_>, new: &ServiceName, approval: Approval, console: 
 
 fn ensure_renamable(old: &Vm<'_>, console: &mut Console) -> Result<(), Failure> {
     let (name, present, (_, status)) = (word(old.vm.name()), old.present()?, connect_and_warn(old.socket, console)?);
-    let why = if !protocol_in_force(old.socket)?.has(FeatureGate::RenamedVmsKeepTheirPast) {
-        "Belay is older on some hosts, and cannot rename a VM: upgrade those hosts first".to_owned()
-    } else if old.place()? != Definition::InCluster {
+    let why = if old.place()? != Definition::InCluster {
         format!(
             "Belay does not write the file of {name}. First store the definition in the cluster: belay vm define \
              {name} FILE"

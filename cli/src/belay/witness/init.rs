@@ -2,18 +2,16 @@
 
 use super::{status, users, vote};
 use crate::shared::config::change::{ActiveConfig, Approval, apply_anew_quietly};
-use crate::shared::config::versions::protocol_in_force;
 use crate::shared::config::witness::edits;
 use crate::shared::console::{Console, Failure, declines, plain};
 use crate::shared::daemon::connect;
 use crate::shared::witness::needs_heartbeat;
 use belay_config::Cluster;
 use belay_config::model::{WatchdogUse, WitnessUse};
-use belay_proto::alarm::AlarmKind;
+use belay_proto::Code;
 use belay_proto::control::Status;
 use belay_proto::text::word;
 use belay_proto::witness::{Witness, WitnessId};
-use belay_proto::{Code, FeatureGate};
 use belay_system::describe;
 use belay_system::mounts::Mounts;
 use belay_witness::BYTES;
@@ -53,7 +51,7 @@ pub(super) fn run(
         return Err(Failure::of("only root can do this; try sudo"));
     }
     let (_, status) = connect(socket)?;
-    check_cluster(socket, &status)?;
+    check_quorum(&status)?;
     let active = ActiveConfig::ask(socket)?;
     let path = resolve(path)?;
     let cluster = &active.cluster;
@@ -136,17 +134,11 @@ fn create(
     wait_until_used(socket, id, console)
 }
 
-fn check_cluster(socket: &Path, status: &Status) -> Result<(), Failure> {
+fn check_quorum(status: &Status) -> Result<(), Failure> {
     if !status.quorate {
         return Err(Failure::with_status(Code::Quorum.exit_status(), "this host has no quorum; see: belay status"));
     }
-    if protocol_in_force(socket)?.has(FeatureGate::WitnessesVeto) {
-        return Ok(());
-    }
-    let older = status.all_alarms().into_iter().filter(|alarm| alarm.is(AlarmKind::HostIsOlder));
-    let hosts = Vec::from_iter(older.flat_map(|alarm| alarm.hosts)).join(", ");
-    let hosts = if hosts.is_empty() { "all hosts" } else { &hosts };
-    Err(Failure::of(format!("a witness needs Belay 0.4 or later on every host: first upgrade {hosts}")))
+    Ok(())
 }
 
 /// The path that all hosts will open. A device keeps the name that was typed, because only its links are stable.

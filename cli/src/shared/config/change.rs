@@ -11,7 +11,7 @@
 
 use super::difference::{Named, changed_lines, difference};
 use super::findings::{self, cluster_of};
-use super::versions::{Versions, protocol_in_force};
+use super::versions::Versions;
 use super::{corosync, exposure, fence_agents, host_file, ocf_agents, restarts, safeguards, secret_files};
 use crate::shared::client::status_at;
 use crate::shared::console::{Console, Failure, declines};
@@ -24,7 +24,7 @@ use belay_engine::node::too_large;
 use belay_proto::control::Status;
 use belay_proto::entry::ClusterRequest;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, FeatureGate, NodeId, Protocol, ServiceName};
+use belay_proto::{Code, DefinitionText, NodeId, ServiceName};
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -310,14 +310,13 @@ pub(crate) fn apply_validated(
     let (version, text) = with_raised_version(text, present)?;
     let texts = definitions.iter().map(|(vm, definition)| (vm.clone(), definition.text.clone())).collect();
     let request = ClusterRequest::Configure { text: text.clone(), replaces, definitions: texts }.into();
-    let protocol = protocol_in_force(socket)?;
-    if let Some(reason) = too_large(&request, protocol) {
+    if let Some(reason) = too_large(&request) {
         return Err(Failure::of(format!("{reason}. Nothing was changed")));
     }
     corosync::refuse_change(&old, &text)?;
     let (before, after) = (format!("version {present}"), format!("version {version}"));
     console.print(&brief.unwrap_or_else(|| difference(Named(&before, &old), Named(&after, &text), console.colour)))?;
-    console.print(&resource_effects(&old, &text, protocol))?;
+    console.print(&restarts::between(&old, &text))?;
     let effects = if status.quorate {
         preview_effects(socket, (&old, &text), &definitions, origin, console)?
     } else {
@@ -372,17 +371,6 @@ fn preview_effects(
     }
     console.print_plain(&effects.summary)?;
     Ok(effects)
-}
-
-/// The section of the preview that says which resources of resource groups will stop, restart or start.
-fn resource_effects(old: &str, new: &str, protocol: Protocol) -> String {
-    if protocol.has(FeatureGate::ServicesRun) {
-        restarts::between(old, new)
-    } else if cluster_of(new).is_ok_and(|cluster| cluster.trees().next().is_some()) {
-        "\nThe cluster ignores each <service> until all of its hosts have this version of Belay.\n".to_owned()
-    } else {
-        String::new()
-    }
 }
 
 /// Raises the text's `config_version` above the active version, unless it is higher already. Returns the version and

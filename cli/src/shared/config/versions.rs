@@ -44,11 +44,6 @@ pub(crate) fn ask_daemon<M: Method>(socket: &Path, parameters: &M) -> Result<Opt
     }
 }
 
-/// The protocol that the cluster is using. There is no fallback to local files, so an unreachable daemon is an error.
-pub(crate) fn protocol_in_force(socket: &Path) -> Result<Protocol, Failure> {
-    Ok(Client::connect(socket)?.call(&VersionsParameters { vm: None }).map_err(refused)?.protocol)
-}
-
 /// The text of the active configuration.
 pub(crate) fn text_in_force(socket: &Path) -> Result<String, Failure> {
     Ok(Versions::new(socket).text_or_in_force(None)?.1)

@@ -17,7 +17,7 @@ impl Definitions {
     pub(in crate::vm) fn add_choices(&self, what: &mut CallKind) {
         let filled = |name: &str, xml: &str| {
             let assigned = self.assignments.services.get(&ServiceName::of_kind(&self.kind, name).ok()?)?;
-            let known = assigned.definition.as_ref()?.choices.as_ref()?;
+            let known = &assigned.definition.as_ref()?.choices;
             with_choices(xml, &settled(xml, known, &self.assignments.cluster))
         };
         match what {
@@ -42,7 +42,7 @@ impl Definitions {
         stored: &AssignedDefinition,
         domain: &DomainDefinition,
     ) -> Option<Choices> {
-        let (name, before, running) = (&assigned.service, stored.choices.as_ref()?, domain.running.as_ref()?);
+        let (name, before, running) = (&assigned.service, &stored.choices, domain.running.as_ref()?);
         let text =
             if stored.in_file { self.files.get(name) } else { stored.started_with.as_ref().or(stored.text.as_ref()) }?;
         if !is_running_here(assigned) || self.learned.insert(name.clone(), text.clone()).as_ref() == Some(text) {

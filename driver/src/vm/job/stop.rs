@@ -189,8 +189,7 @@ impl Stop {
             // that is shutting down keeps trying instead, because its shutdown would otherwise kill the guest. So does
             // one that is handing over.
             (Goal::ShutDown, _)
-                if context.assignments.withdraws_stops
-                    && state.task.id.kind != Kind::HandOver
+                if state.task.id.kind != Kind::HandOver
                     && !self.may_be_delivered
                     && spent >= TOTAL_LIMIT_MIN
                     && context.shuts_down_since.is_none() =>

@@ -135,14 +135,7 @@ impl DomainMonitor {
                 hypervisor.list_now(now);
             }
         }
-        let was_upgraded = assignments.hardware_counts && !before.hardware_counts;
-        if was_upgraded {
-            self.sizes.forget_hardware_reports();
-        }
-        if assignments.inventory_wanted != wanted_before
-            || assignments.unmanaged_domains != before.unmanaged_domains
-            || was_upgraded
-        {
+        if assignments.inventory_wanted != wanted_before || assignments.unmanaged_domains != before.unmanaged_domains {
             // A report may have been lost, or an old one may have been delivered again. So compare with what the
             // cluster really has, and not with what was sent last.
             self.uuids.told = assignments.unmanaged_domains.clone();

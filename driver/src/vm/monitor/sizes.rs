@@ -3,7 +3,7 @@
 //! They are reported only when they become known or change, because repeating them with every list would load the ring.
 
 use belay_proto::entry::{DomainName, EntryPayload};
-use belay_proto::{HostFacts, Protocol, Since, Size};
+use belay_proto::{HostFacts, Size};
 use std::collections::BTreeMap;
 
 /// The known sizes, and the reported ones.
@@ -46,13 +46,6 @@ impl SizeReports {
     pub(super) fn forget_reports(&mut self) {
         self.told_host = None;
         self.untold.clone_from(&self.sizes);
-    }
-
-    /// Makes the next report include the hardware and the huge pages, which the former protocol could not carry.
-    pub(super) fn forget_hardware_reports(&mut self) {
-        self.told_host.take_if(|host| host.since() != Protocol::FIRST);
-        let with_huge_pages = self.sizes.iter().filter(|(_, size)| !size.huge_pages_mib.is_none());
-        self.untold.extend(with_huge_pages.map(|(name, size)| (name.clone(), *size)));
     }
 
     /// The sizes that are new since the last report.

@@ -34,22 +34,18 @@ fn a_stop_fails_after_its_time_limit_and_the_stop_of_a_stray_is_retried_forever(
 }
 
 #[test]
-fn an_undelivered_stop_is_retried_for_its_whole_time_unless_the_cluster_can_withdraw_it() {
-    for withdraws in [true, false] {
-        let mut host = Host::new();
-        host.assignments.withdraws_stops = withdraws;
-        host.list(vec![stop("web1", 1)]);
-        for _ in 0..25 {
-            while !host.calls.is_empty() {
-                let (id, what) = host.called();
-                host.answer_to(id, if what == "list" { seen(&["web1"]) } else { fails(FaultKind::NotDelivered) });
-            }
-            host.wait(seconds(1));
+fn an_undelivered_stop_is_reported_so_that_the_cluster_can_withdraw_it() {
+    let mut host = Host::new();
+    host.list(vec![stop("web1", 1)]);
+    for _ in 0..25 {
+        while !host.calls.is_empty() {
+            let (id, what) = host.called();
+            host.answer_to(id, if what == "list" { seen(&["web1"]) } else { fails(FaultKind::NotDelivered) });
         }
-        let reports = host.reported();
-        assert_eq!(reports.len(), usize::from(withdraws), "{reports:?}");
-        assert!(reports.iter().all(|report| report.starts_with("web1 1 StopNotDelivered")), "{reports:?}");
+        host.wait(seconds(1));
     }
+    let reports = host.reported();
+    assert!(matches!(&reports[..], [only] if only.starts_with("web1 1 StopNotDelivered")), "{reports:?}");
 }
 
 #[test]
@@ -64,7 +60,7 @@ fn a_stray_is_killed_without_libvirt() {
 fn without_libvirt_only_a_hand_over_kills_a_guest_and_only_after_its_time() {
     for hands_over in [true, false] {
         let mut host = Host::new();
-        (host.assignments.hands_over, host.assignments.withdraws_stops) = (hands_over, true);
+        host.assignments.hands_over = hands_over;
         host.list(vec![stop("web1", 1)]);
         let mut killed = None;
         for second in 0..25 {

@@ -9,7 +9,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, PersistRecord, Step};
 use belay_proto::entry::{Entry, EntryPayload, Observation};
 use belay_proto::ring::RingMessage;
-use belay_proto::{FeatureGate, NodeId, Protocol};
+use belay_proto::{NodeId, Protocol};
 
 impl Replica {
     /// Broadcasts an entry once, without retry. Use this for entries that would be stale by the time of a retry.
@@ -22,10 +22,8 @@ impl Replica {
         }
         let entry = Entry::new(self.me(), self.time(step.now), what);
         match self.stage.round_id() {
-            Some(round) if self.state.protocol().has(FeatureGate::LargeTextsTravelInParts) => {
-                large::send(step, round, entry)
-            }
-            _ => step.broadcast(RingMessage::Entry(entry)),
+            Some(round) => large::send(step, round, entry),
+            None => step.broadcast(RingMessage::Entry(entry)),
         }
     }
 
@@ -41,7 +39,7 @@ impl Replica {
     ///
     /// Without quorum, it is queued only if `Proposals::waits_for_quorum` says so.
     pub(crate) fn report(&mut self, step: &mut Step, what: EntryPayload) {
-        let what = what.for_members_with(self.state.protocol().max(Protocol::FIRST));
+        let what = what.for_members_with(self.state.protocol().max(Protocol::RELEASED));
         if let EntryPayload::Observation { seen: Observation::Transfers(_), .. } = what {
             // Migration progress needs no retry, because the next report replaces a lost one.
             if self.term_is_open {
@@ -49,25 +47,9 @@ impl Replica {
             }
             return;
         }
-        // The cluster works without these reports. If older members cannot read one, drop it instead of queueing it
+        // The cluster works without a sign of life. If older members cannot read one, drop it instead of queueing it
         // until the upgrade is complete.
-        let is_optional = matches!(
-            what,
-            EntryPayload::SignOfLife { .. }
-                | EntryPayload::TapPutBack(_)
-                | EntryPayload::Unprotected { .. }
-                | EntryPayload::Uuids { .. }
-        ) || matches!(
-            what,
-            EntryPayload::Observation {
-                seen: Observation::Switched { .. }
-                    | Observation::DiskLock(_)
-                    | Observation::UncleanStop { .. }
-                    | Observation::QemuDidNotStart { .. },
-                ..
-            }
-        );
-        if is_optional && !self.state.protocol().carries(&what) {
+        if matches!(what, EntryPayload::SignOfLife { .. }) && !self.state.protocol().carries(&what) {
             return;
         }
         if self.term_is_open || self.proposals.waits_for_quorum(&what) {

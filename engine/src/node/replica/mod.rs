@@ -146,7 +146,7 @@ use belay_config::Validated;
 use belay_proto::control::Phase;
 use belay_proto::entry::Entry;
 use belay_proto::ring::{RingId, RoundId};
-use belay_proto::{FeatureGate, Index, NodeId, Protocol, Term, Timestamp};
+use belay_proto::{Index, NodeId, Term, Timestamp};
 use cached::CachedState;
 use clock::Clock;
 use commit::Commit;
@@ -341,17 +341,6 @@ impl Replica {
         self.unreadable.store().is_some()
     }
 
-    /// Whether this member may be silent only because its old build cannot read the snapshot.
-    ///
-    /// Builds that know only the first protocol do not report that problem. They answer the round and then send
-    /// nothing, so they look like a hung daemon, and must not be fenced as one.
-    pub(super) fn may_be_unable_to_read(&self, node: NodeId) -> bool {
-        let newest = self.round().and_then(|round| round.hellos().get(&node)).map(|hello| hello.software.newest);
-        let says = |newest: Protocol| newest.has(FeatureGate::MembersSayWhatTheyCannotRead);
-        let is_older = newest.is_some_and(|newest| !says(newest)) && says(self.identity.software.newest);
-        is_older && !self.commit.has_acknowledged(node)
-    }
-
     /// For how long the ring has delivered nothing.
     pub(super) fn ring_silent_ms(&self, now: Now) -> u64 {
         self.ring.silent_ms(now)
@@ -390,10 +379,6 @@ impl Replica {
 
     pub(super) fn set_time(&mut self, now: Now, time: Timestamp) {
         self.clock = Clock::showing(now, time);
-    }
-
-    pub(super) fn identity_mut(&mut self) -> &mut Identity {
-        &mut self.identity
     }
 
     pub(super) fn could_read_state(&self) -> bool {

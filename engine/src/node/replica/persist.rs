@@ -7,7 +7,7 @@ use crate::node::{HistoryGeneration, Step};
 use belay_proto::entry::EntryPayload;
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingMessage, RoundId};
-use belay_proto::{FeatureGate, Index, NodeId, Term};
+use belay_proto::{Index, NodeId, Term};
 
 impl Replica {
     /// Restores the promise that was in the store when the daemon started.
@@ -55,7 +55,7 @@ impl Replica {
     /// entry needs both hosts there, so one bad disk would stall the cluster.
     fn may_go_on_without_disk(&self) -> bool {
         let context = self.state.overview().context;
-        context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk) && !self.state.has_tie_breaker()
+        context.two_node() && !self.state.has_tie_breaker()
     }
 
     /// The store is now marked as incomplete. That makes a promise in memory sufficient, so this host may be able to

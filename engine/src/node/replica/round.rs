@@ -100,12 +100,6 @@ impl Round {
         self.heard.insert(node, now.mono_ms);
     }
 
-    /// Resets the silence timer of the members that have a known reason to send nothing.
-    pub(super) fn excuse(&mut self, now: Now, is_excused: impl Fn(NodeId, &Hello) -> bool) {
-        let excused = self.hellos.iter().filter(|(id, hello)| is_excused(**id, hello));
-        self.heard.extend(excused.map(|(id, _)| (*id, now.mono_ms)));
-    }
-
     pub(crate) fn is_silent(&self, now: Now, node: NodeId) -> bool {
         self.heard.get(&node).is_none_or(|at| now.ms_since(*at) > SILENT_AFTER_MS)
     }

@@ -17,7 +17,7 @@ use crate::state::State;
 use belay_proto::entry::Member;
 use belay_proto::history::Severity;
 use belay_proto::ring::{Hello, RingId, RingMessage, RoundId, SnapshotPart};
-use belay_proto::{FeatureGate, NodeId, Protocol};
+use belay_proto::{NodeId, Protocol};
 
 /// The stage of synchronisation.
 #[derive(Debug)]
@@ -276,13 +276,6 @@ impl Replica {
     /// delivery as the signal to send another part.
     fn snapshot_part(&mut self, step: &mut Step, from: NodeId, part: SnapshotPart, observer: &mut impl Observer) {
         let Some(joined) = self.stage.joined(part.round) else { return };
-        if part.parts > 1 {
-            // An older build sends no heartbeats while it receives a snapshot. A long transfer must not get it fenced.
-            let waits = |id, hello: &Hello| {
-                !hello.software.newest.has(FeatureGate::SnapshotsAreCompressed) && !self.commit.has_acknowledged(id)
-            };
-            joined.round.excuse(step.now, waits);
-        }
         if let Some(outgoing) = &mut joined.outgoing {
             outgoing.send_next_part(step);
         }

@@ -16,7 +16,7 @@ use belay_config::Validated;
 use belay_proto::entry::{Entry, EntryPayload, View};
 use belay_proto::history::Severity;
 use belay_proto::ring::{RingId, RingMessage, RoundId};
-use belay_proto::{FeatureGate, NodeId, Term, Timestamp};
+use belay_proto::{NodeId, Term, Timestamp};
 
 impl Replica {
     /// Records that this host's store was damaged or incomplete, which restricts its vote (see `voter`).
@@ -91,12 +91,7 @@ impl Replica {
             && self.disk.keeps_promise(term)
             && term_votes.cast_own_vote()
         {
-            // The winner's state may still be on its way, and this host may have raised the protocol alone in a split.
-            // The members would ignore a view that needs a newer protocol than that of the winner.
-            let own = self.state.protocol();
-            let protocol = round.winner().map_or(own, |(winner, _)| round.protocol(winner).min(own));
-            let after_outage =
-                self.ring.had_outage(contest.won.is_some()) && protocol.has(FeatureGate::RegainedQuorumWaitsForHosts);
+            let after_outage = self.ring.had_outage(contest.won.is_some());
             step.broadcast(RingMessage::Quorate { round: *id, term, time: self.clock.read(step.now), after_outage });
         }
     }
@@ -111,9 +106,9 @@ impl Replica {
             && if self.half().is_some() { self.won().is_some() } else { self.members_suffice(own_file) }
     }
 
-    /// The hosts in the ring that were last seen with an outdated build, and have not answered this round.
+    /// The hosts in the ring that were last seen with an outdated protocol, and have not answered this round.
     ///
-    /// A cluster with such builds is upgraded by stopping all daemons. The last ones to stop have no quorum to record
+    /// A cluster with such a protocol is upgraded by stopping all daemons. The last ones to stop have no quorum to record
     /// that they leave, so they look like daemons that have crashed, whose hosts would be fenced. This build therefore
     /// does not vote while such a host is in the ring.
     pub(super) fn hosts_to_upgrade(&self) -> impl Iterator<Item = NodeId> {
@@ -122,7 +117,7 @@ impl Replica {
         silent.copied().filter(|id| *id != self.me() && self.awaits_upgrade_of(*id))
     }
 
-    /// Whether this host had an outdated build when it was last seen, and could be fenced if it stayed away.
+    /// Whether this host had an outdated protocol when it was last seen, and could be fenced if it stayed away.
     fn awaits_upgrade_of(&self, host: NodeId) -> bool {
         self.state.node(host).is_some_and(|record| {
             record.software.as_ref().is_some_and(|software| software.newest.is_outdated())

@@ -6,7 +6,7 @@
 use super::round::Round;
 use crate::mutant::{self, Mutant};
 use crate::state::State;
-use belay_proto::{FeatureGate, NodeId, Term, Timestamp};
+use belay_proto::{NodeId, Protocol, Term, Timestamp};
 
 #[derive(Debug)]
 pub(super) struct TermVotes {
@@ -60,7 +60,7 @@ impl TermVotes {
         let mut clocks = self.votes.iter().filter(|(node, _)| trusted(node)).map(|(_, time)| *time);
         // If no member continues, only the wall clocks can tell how long the cluster was down. Take the earliest one,
         // so that no timeout expires too soon.
-        let was_down = staying.is_empty() && state.protocol().has(FeatureGate::EarliestClockAfterOutage);
+        let was_down = staying.is_empty() && state.protocol() != Protocol::default();
         let clock = if was_down { clocks.min() } else { clocks.next() };
         clock.unwrap_or(state.time())
     }

@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::state::snapshot::{PART_BYTES, SnapshotError};
 use base64ct::{Base64, Encoding};
 use belay_proto::ring::{RingMessage, RoundId, SnapshotPart};
-use belay_proto::{FeatureGate, Index, NodeId};
+use belay_proto::{Index, NodeId};
 use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use std::collections::VecDeque;
@@ -34,7 +34,6 @@ pub(super) struct Outgoing {
     texts: VecDeque<String>,
     sent: u32,
     parts: u32,
-    compressed: bool,
 }
 
 impl Outgoing {
@@ -43,15 +42,15 @@ impl Outgoing {
         let mut texts = VecDeque::new();
         state.snapshot_in_parts(|part| texts.push_back(part));
         let parts = u32::try_from(texts.len()).unwrap_or(u32::MAX);
-        let compressed = parts > 1 && state.protocol().has(FeatureGate::SnapshotsAreCompressed);
-        let mut outgoing = Self { round, texts, sent: 0, parts, compressed };
+        let mut outgoing = Self { round, texts, sent: 0, parts };
         (0..PARTS_UNDER_WAY).for_each(|_| outgoing.send_next_part(step));
         outgoing
     }
 
     pub(super) fn send_next_part(&mut self, step: &mut Step) {
         let Some(text) = self.texts.pop_front() else { return };
-        let Self { round, sent: part, parts, compressed, .. } = *self;
+        let Self { round, sent: part, parts, .. } = *self;
+        let compressed = parts > 1;
         self.sent += 1;
         let data = if compressed { compress(&text) } else { text };
         step.broadcast(RingMessage::Snapshot(SnapshotPart { round, part, parts, data, compressed }));

@@ -3,7 +3,6 @@
 //! A file with a higher `config_version` is proposed to the cluster. A committed configuration is saved on this host,
 //! and replaces an older file. A file that has no effect causes an alarm or a log message.
 
-use crate::node::limits::too_large_for_older_members;
 use crate::node::{Action, Replica, Step};
 use crate::state::State;
 use crate::state::config::{FileRefusal, contradiction};
@@ -121,14 +120,7 @@ impl ConfigFile {
         }
         let newer = replica.state().config().is_none_or(|config| self.version > config.version);
         let first = before.is_none();
-        if newer && let Some(detail) = too_large_for_older_members(&self.text, replica.state().protocol()) {
-            self.refuse(replica, step, FileRefusal { problem: "cluster.conf is too large".to_owned(), detail });
-            // Forget the file. Otherwise it would be proposed again after the upgrade, and undo all changes made in the
-            // meantime.
-            if replica.state().config().is_some() {
-                (self.version, self.text) = (0, String::new());
-            }
-        } else if newer {
+        if newer {
             let text = self.text.clone();
             replica.send(step, EntryPayload::Config { text });
         } else if first && let Some(text) = self.ignored_edit(replica).or_else(|| self.outdated_file(replica)) {

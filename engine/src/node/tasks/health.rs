@@ -7,7 +7,6 @@
 use crate::life::Phase;
 use crate::node::{Action, Replica, Step};
 use belay_config::{Cluster, corosync};
-use belay_proto::FeatureGate;
 use belay_proto::disk_lock::Addresses;
 use belay_proto::entry::EntryPayload;
 use belay_proto::health::{Carrier, HealthReport, Network, NetworksByDomain, Watchlist};
@@ -85,14 +84,13 @@ impl Health {
                 own.remove(&address);
             }
         }
-        let is_news = context.has(FeatureGate::HostsReportAddresses) && *replica.own_record()?.addresses != own;
+        let is_news = *replica.own_record()?.addresses != own;
         is_news.then(|| EntryPayload::Addresses(own.into()))
     }
 
     fn new_nfs_client(&self, replica: &Replica) -> Option<EntryPayload> {
         let client = self.nfs.as_ref()?;
-        let is_news =
-            replica.state().protocol().has(FeatureGate::NfsLocksAreReleased) && replica.own_record()?.nfs != *client;
+        let is_news = replica.own_record()?.nfs != *client;
         is_news.then(|| EntryPayload::Nfs(Arc::clone(client)))
     }
 
@@ -109,8 +107,7 @@ impl Health {
 
 /// Whether the cluster would accept a health report from this host now.
 fn may_report(replica: &Replica) -> bool {
-    let is_member = replica.term_is_open() && replica.own_record().is_some_and(|record| record.in_view());
-    is_member && replica.state().protocol().has(FeatureGate::HostHealthCounts)
+    replica.term_is_open() && replica.own_record().is_some_and(|record| record.in_view())
 }
 
 fn watchlist(replica: &Replica) -> Watchlist {
@@ -122,9 +119,8 @@ fn watchlist(replica: &Replica) -> Watchlist {
     let mut list = Watchlist {
         networks: overview.services.networks().all().map(|network| (network.clone(), gateway(network))).collect(),
         units: overview.context.rules().units().clone(),
-        may_be_fenced: overview.context.has(FeatureGate::StorageMayNeedAHost) && overview.has_fencing_fault(me),
-        libvirt_is_silent: overview.context.has(FeatureGate::StopsNeedLibvirt)
-            && replica.own_record().is_some_and(|it| it.hypervisor.unresponsive_since().is_some()),
+        may_be_fenced: overview.has_fencing_fault(me),
+        libvirt_is_silent: replica.own_record().is_some_and(|it| it.hypervisor.unresponsive_since().is_some()),
         tests_nfs_servers: overview.context.releases_nfs_locks(),
         ..Watchlist::default()
     };

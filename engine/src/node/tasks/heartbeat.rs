@@ -3,7 +3,6 @@
 use super::in_flight::InFlight;
 use crate::node::{HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::membership::record::{NodeRecord, NodeState};
-use belay_proto::FeatureGate;
 use belay_proto::entry::EntryPayload;
 
 #[derive(Debug)]
@@ -38,8 +37,7 @@ pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step, in_fligh
         return;
     }
     for (&node, hello) in round.hellos() {
-        let is_silent = round.is_silent(step.now, node) && !replica.may_be_unable_to_read(node);
-        if is_silent && replica.state().node(node).is_some_and(NodeRecord::in_view) {
+        if round.is_silent(step.now, node) && replica.state().node(node).is_some_and(NodeRecord::in_view) {
             in_flight.send(replica, step, EntryPayload::Silent { node, incarnation: hello.incarnation });
         }
     }
@@ -49,20 +47,14 @@ pub(crate) fn report_silent_members(replica: &Replica, step: &mut Step, in_fligh
 ///
 /// Heartbeats are not entries, so the state does not see them. Without an entry, this host would be fenced after its
 /// grace period although it is responding again. The periodic checks likewise need an entry to begin.
+///
+/// This also runs as soon as an entry reports this member as unresponsive. A daemon that was stalled reads that entry
+/// late, so its grace period may expire before its next heartbeat.
 pub(crate) fn send_sign_of_life(replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
     let absent = |record: &NodeRecord| matches!(record.node_state, NodeState::Lost { .. });
     let checks = crate::plan::checks::is_due(replica.state(), replica.time(step.now));
     if replica.term_is_open() && (checks || replica.own_record().is_some_and(absent)) {
         in_flight.send(replica, step, EntryPayload::Tick);
-    }
-}
-
-/// Answers at once to an entry that reports this member as unresponsive.
-///
-/// A daemon that was stalled reads that entry late, so its grace period may expire before its next heartbeat.
-pub(super) fn answer_silence_report(replica: &Replica, step: &mut Step, in_flight: &mut InFlight) {
-    if replica.state().protocol().has(FeatureGate::SilentMembersAnswerAtOnce) {
-        send_sign_of_life(replica, step, in_flight);
     }
 }
 

@@ -37,7 +37,7 @@ use crate::state::fencing::watchdog::FED_WITHIN;
 use belay_proto::entry::EntryPayload;
 use belay_proto::history::Severity;
 use belay_proto::ring::{LifeSign, RingMessage};
-use belay_proto::{FeatureGate, Index, NodeId, Span, Term};
+use belay_proto::{Index, NodeId, Span, Term};
 use std::collections::BTreeMap;
 
 /// The interval between `Alive` messages, while any member uses its watchdog.
@@ -136,7 +136,6 @@ impl Lease {
             && reported != configured_ride_out(replica)
             && replica.term_is_open()
             && !mutant::is(Mutant::ConfiguredRideOutCounts)
-            && replica.state().protocol().has(FeatureGate::WatchdogsChangeTheirTimeout)
         {
             replica.send(step, EntryPayload::WatchdogOutdated { asked });
         }

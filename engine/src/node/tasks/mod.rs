@@ -118,7 +118,7 @@ impl Observer for NodeTasks {
         }
         match entry.what {
             EntryPayload::Silent { node, .. } if node == me => {
-                heartbeat::answer_silence_report(replica, step, &mut self.in_flight);
+                heartbeat::send_sign_of_life(replica, step, &mut self.in_flight);
             }
             EntryPayload::Leave { how: Departure::RingStops } if entry.from == me => self.ring_stop.announced(replica),
             EntryPayload::Witness(Report::Read(_)) if entry.from == me => self.witness.own_reading_applied(),

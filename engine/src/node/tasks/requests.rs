@@ -12,7 +12,7 @@ use crate::mutant::{self, Mutant};
 use crate::node::{Action, Replica, Step, too_large};
 use belay_proto::control::Verdict;
 use belay_proto::entry::{ClusterRequest, EntryPayload, Request};
-use belay_proto::{Code, FeatureGate, NodeId, Protocol, RequestId};
+use belay_proto::{Code, NodeId, RequestId};
 use std::collections::{BTreeSet, VecDeque};
 
 /// How long a request waits for the next term before it is refused.
@@ -106,7 +106,7 @@ impl Requests {
         &mut self,
         replica: &Replica,
         step: &mut Step,
-        mut asked: ClientRequest,
+        asked: ClientRequest,
         leaving: bool,
     ) -> Option<EntryPayload> {
         if replica.state().knows_request(&asked.id) && mutant::is(Mutant::RepeatedRequestIsRefused) {
@@ -115,10 +115,6 @@ impl Requests {
         }
         if replica.state().knows_request(&asked.id) && !mutant::is(Mutant::RepeatedRequestRunsAgain) {
             self.unanswered.insert(asked.id);
-            return None;
-        }
-        if let Err(reason) = adapt_acknowledgement(replica, &mut asked.request) {
-            refuse(step, asked.id, Code::Invalid, reason);
             return None;
         }
         if let Some((code, reason)) = refusal(replica, &asked.request, leaving) {
@@ -179,27 +175,9 @@ impl Requests {
     }
 }
 
-/// During a rolling upgrade, checks a `belay ack-fence` here because the state cannot, and removes the options that
-/// older members cannot read. Refusing those options instead would leave the VMs of a lost host down until the upgrade
-/// is complete.
-fn adapt_acknowledgement(replica: &Replica, request: &mut Request) -> Result<(), String> {
-    if let Request::Cluster(ClusterRequest::AcknowledgeFence { node, storage_cut_off, .. }) = *request
-        && replica.term_is_open()
-        && !replica.state().protocol().has(FeatureGate::RingMembersAreNotOff)
-    {
-        if let Some(reason) = replica.state().refusal_during_upgrade(node, storage_cut_off) {
-            return Err(reason);
-        }
-        *request = ClusterRequest::confirm_off(node).into();
-    }
-    Ok(())
-}
-
 /// The reason to refuse a request at once, instead of proposing or queueing it.
 fn refusal(replica: &Replica, request: &Request, leaving: bool) -> Option<(Code, String)> {
-    // The next term may activate a newer protocol, so a host without quorum applies the highest size limit.
-    let protocol = if replica.term_is_open() { replica.state().protocol() } else { Protocol::SERVICES };
-    if let Some(reason) = too_large(request, protocol) {
+    if let Some(reason) = too_large(request) {
         return Some((Code::Invalid, reason));
     }
     if !replica.term_is_open() {
@@ -211,11 +189,7 @@ fn refusal(replica: &Replica, request: &Request, leaving: bool) -> Option<(Code,
     if leaving {
         return Some((Code::Again, "this host is leaving; ask another one".to_owned()));
     }
-    (!protocol.carries(request)).then(|| match request.service() {
-        // If the protocol cannot carry the name, the configuration cannot contain such a service either.
-        Some(service) if !protocol.carries(service) => (Code::NoService, format!("there is no service {service}")),
-        _ => (Code::Invalid, UNREADABLE.to_owned()),
-    })
+    (!replica.state().protocol().carries(request)).then(|| (Code::Invalid, UNREADABLE.to_owned()))
 }
 
 /// Replies with a refusal.

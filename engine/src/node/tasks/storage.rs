@@ -1,21 +1,10 @@
-//! What this host does by itself when it has lost its storage: exit so that it is fenced, or reboot after fabric
-//! fencing.
+//! Reboots a host that fabric fencing has cut off from its storage.
 
 use crate::node::{Action, Replica, Step};
 use crate::state::services::IndexKey;
+use belay_proto::Span;
 use belay_proto::history::Severity;
 use belay_proto::request::NodeMode;
-use belay_proto::{FeatureGate, Span};
-
-/// Exits the daemon once the decision to fence this host for its hanging storage is committed. Only older protocols
-/// need that; in newer ones, the host keeps voting until it is fenced.
-pub(crate) fn exit_if_to_be_fenced(replica: &Replica, step: &mut Step) {
-    let decided = replica.own_record().and_then(|record| record.hanging_storage.fencing_decided());
-    let must_exit = replica.term_is_open() && !replica.state().protocol().has(FeatureGate::HostsVoteUntilFenced);
-    if must_exit && decided.is_some_and(|decided| replica.is_committed(decided)) {
-        step.push(Action::GiveUp);
-    }
-}
 
 /// Reboots a host that has rejoined after fabric fencing, because its access to the storage is restored only after a
 /// new boot.
@@ -55,6 +44,5 @@ fn timeout(replica: &Replica) -> Option<Span> {
     let is_allowed =
         replica.term_is_open() && record.mode.current != NodeMode::Maintenance && overview.context.disarmed.is_none();
     let timeout = overview.context.cluster()?.fence_daemon.cut_off_timeout;
-    (is_empty && is_allowed && overview.context.has(FeatureGate::ReturnedHostsUnfence) && !timeout.is_zero())
-        .then_some(timeout)
+    (is_empty && is_allowed && !timeout.is_zero()).then_some(timeout)
 }

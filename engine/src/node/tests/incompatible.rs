@@ -107,19 +107,6 @@ fn wait_in_silence(host: &mut TestHost) -> Vec<Action> {
 }
 
 #[test]
-fn the_first_release_counts_as_silent_only_after_it_has_read_the_state() {
-    let mut host = with_most_votes();
-    let round = meet(&mut host, 1, Software { newest: Protocol::FIRST, ..Software::this_build() });
-    wait_in_silence(&mut host);
-    assert_eq!(host.node.state().node(PEER).unwrap().node_state, NodeState::Online);
-    assert!(alarms(&host).contains("on two has not read the cluster's state"), "{}", alarms(&host));
-
-    host.hear(PEER, RingMessage::Persisted { round, index: Index(1), on_disk: None });
-    wait_in_silence(&mut host);
-    assert_eq!(host.node.state().node(PEER).unwrap().node_state, NodeState::Lost { host_alive: true });
-}
-
-#[test]
 fn an_incompatible_host_is_not_fenced_and_may_feed_its_watchdog() {
     let mut host = with_most_votes();
     meet(&mut host, 1, Software::this_build());

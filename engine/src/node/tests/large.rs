@@ -13,14 +13,10 @@ fn conf(version: u64, bytes: usize) -> String {
     format!("{text}<!--{}{}-->", "\"\"\"\"\"ä".repeat(room / 7), "x".repeat(room % 7))
 }
 
-/// A quorate host in a cluster with this protocol.
-pub(super) fn host_with(newest: Protocol) -> TestHost {
-    let mut host = TestHost::blank();
-    let identity = Identity { software: Software { newest, ..Software::this_build() }, ..host.node.identity().clone() };
-    host.node = Node::new(identity, State::new(), Now { mono_ms: 0, wall: Timestamp(1000) });
-    host.step(Event::ConfigFile { version: 1, text: CONF.into() });
+/// A host that is a whole cluster.
+pub(super) fn alone() -> TestHost {
+    let mut host = TestHost::with(CONF);
     opens_a_ring(&mut host, 1);
-    assert_eq!(host.node.state().protocol(), newest);
     host
 }
 
@@ -46,7 +42,7 @@ fn version(host: &TestHost) -> u64 {
 #[test]
 #[ignore = "slow"]
 fn the_largest_configuration_travels_in_messages_that_the_ring_takes() {
-    let (mut host, text) = (host_with(Protocol::SERVICES), conf(2, MAX_BYTES));
+    let (mut host, text) = (alone(), conf(2, MAX_BYTES));
     host.step(configure(text.clone()));
     assert!(host.sent.iter().all(|message| message.encode().len() < WHOLE_MESSAGE));
     assert_eq!(verdict(host.deliver()).unwrap().code, Code::Success);
@@ -58,7 +54,7 @@ const WHOLE_MESSAGE: usize = 1_000_000;
 
 #[test]
 fn one_byte_more_is_refused_at_once_even_without_quorum() {
-    for mut host in [host_with(Protocol::SERVICES), TestHost::with(CONF)] {
+    for mut host in [alone(), TestHost::with(CONF)] {
         let refusal = verdict(host.step(configure(conf(2, MAX_BYTES + 1)))).unwrap();
         assert!(refusal.code == Code::Invalid && refusal.reason.contains("8388608 are allowed"), "{refusal:?}");
         assert!(host.sent.is_empty());
@@ -69,7 +65,7 @@ fn one_byte_more_is_refused_at_once_even_without_quorum() {
 fn a_change_of_membership_after_any_part_drops_the_entry_and_it_is_applied_once_in_the_next_view() {
     let text = conf(2, 400_000);
     for cut in 0..3 {
-        let mut host = host_with(Protocol::SERVICES);
+        let mut host = alone();
         host.step(configure(text.clone()));
         let mut parts = std::mem::take(&mut host.sent);
         assert_eq!(parts.len(), 3);
@@ -89,7 +85,7 @@ fn a_change_of_membership_after_any_part_drops_the_entry_and_it_is_applied_once_
 
 #[test]
 fn parts_of_an_earlier_round_and_parts_with_a_gap_have_no_effect() {
-    let mut host = host_with(Protocol::SERVICES);
+    let mut host = alone();
     host.step(Event::ConfigFile { version: 2, text: conf(2, 400_000) });
     let parts = std::mem::take(&mut host.sent);
     for part in [0, 2, 1, 2] {
@@ -100,28 +96,6 @@ fn parts_of_an_earlier_round_and_parts_with_a_gap_have_no_effect() {
     host.sent = parts;
     host.deliver();
     assert!(host.node.quorate() && version(&host) == 1);
-}
-
-#[test]
-fn older_members_get_no_parts_and_a_change_that_needs_them_is_refused() {
-    let mut host = host_with(Protocol::LOCAL_STATE);
-    let refusal = verdict(host.step(configure(conf(2, 700_000)))).unwrap();
-    assert!(refusal.code == Code::Invalid && refusal.reason.contains("Belay is older on some hosts"), "{refusal:?}");
-    host.step(configure(conf(2, 500_000)));
-    assert!(host.sent.iter().all(|message| message.protocol() <= Protocol::LOCAL_STATE));
-    assert_eq!(verdict(host.deliver()).unwrap().code, Code::Success);
-}
-
-#[test]
-fn a_file_that_is_too_large_for_older_members_is_an_alarm_and_does_not_follow_the_upgrade() {
-    let mut host = host_with(Protocol::LOCAL_STATE);
-    host.step(Event::ConfigFile { version: 2, text: conf(2, 700_000) });
-    let alarms = host.node.status(Now { mono_ms: 0, wall: Timestamp(1000) }).alarms;
-    assert!(alarms[0].contains("version 1 stays active; Belay is older on some hosts"), "{alarms:?}");
-    let identity = host.node.replica.identity_mut();
-    (identity.software, identity.incarnation) = (Software::this_build(), Incarnation(2));
-    opens_a_ring(&mut host, 2);
-    assert_eq!((host.node.state().protocol(), version(&host)), (Software::this_build().newest, 1));
 }
 
 #[test]

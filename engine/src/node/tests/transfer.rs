@@ -1,6 +1,6 @@
 //! Snapshots of many parts: compression, flow control, and the member that waits for them.
 
-use super::large::host_with;
+use super::large::alone;
 use super::*;
 use crate::node::replica::PARTS_UNDER_WAY;
 use crate::node::{HEARTBEAT_MS, SILENT_AFTER_MS};
@@ -9,8 +9,8 @@ use base64ct::{Base64, Encoding};
 use belay_proto::control::Phase;
 
 /// A host whose state has more than this many parts, and which has just begun to send it to a new peer.
-fn winner(protocol: Protocol, parts: usize) -> TestHost {
-    let mut host = host_with(protocol);
+fn winner(parts: usize) -> TestHost {
+    let mut host = alone();
     let text = CONF.replace(r#"version="1""#, r#"version="2""#) + &format!("<!--{}-->", "x".repeat(parts * PART_BYTES));
     host.step(Event::ConfigFile { version: 2, text });
     host.deliver();
@@ -45,21 +45,16 @@ fn behind(ahead: &State) -> (TestHost, RoundId) {
 }
 
 #[test]
-fn a_large_snapshot_is_compressed_only_if_all_members_can_read_that() {
-    for (protocol, compressed) in [(Protocol::LOCAL_STATE, false), (Protocol::SERVICES, true)] {
-        let mut winner = winner(protocol, 1);
-        let (state, parts) = (winner.node.state().clone(), transfer(&mut winner));
-        assert!(parts.len() > 1 && parts.iter().all(|part| part.compressed == compressed));
-        let bytes: usize = parts.iter().map(|part| part.data.len()).sum();
-        assert_eq!(bytes < state.snapshot().len() / 10, compressed);
-        let (mut host, round) = behind(&state);
-        for part in parts {
-            let message = RingMessage::Snapshot(SnapshotPart { round, ..part });
-            assert!(message.protocol() <= protocol);
-            host.hear(PEER, message);
-        }
-        assert!(host.node.state().snapshot() == state.snapshot());
+fn a_large_snapshot_is_compressed() {
+    let mut winner = winner(1);
+    let (state, parts) = (winner.node.state().clone(), transfer(&mut winner));
+    assert!(parts.len() > 1 && parts.iter().all(|part| part.compressed));
+    assert!(parts.iter().map(|part| part.data.len()).sum::<usize>() < state.snapshot().len() / 10);
+    let (mut host, round) = behind(&state);
+    for part in parts {
+        host.hear(PEER, RingMessage::Snapshot(SnapshotPart { round, ..part }));
     }
+    assert!(host.node.state().snapshot() == state.snapshot());
 }
 
 #[test]
@@ -73,14 +68,14 @@ fn a_small_snapshot_is_not_compressed() {
 
 #[test]
 fn the_rest_of_a_snapshot_is_not_sent_after_its_round() {
-    let mut winner = winner(Protocol::SERVICES, PARTS_UNDER_WAY);
+    let mut winner = winner(PARTS_UNDER_WAY);
     winner.step(Event::RingView { ring: ring(3), members: vec![ME], hosts: vec![ME] });
     assert_eq!(transfer(&mut winner).len(), PARTS_UNDER_WAY);
 }
 
 #[test]
 fn the_snapshot_has_the_state_of_the_round_although_the_winner_goes_on() {
-    let mut winner = winner(Protocol::SERVICES, PARTS_UNDER_WAY + 2);
+    let mut winner = winner(PARTS_UNDER_WAY + 2);
     let snapshot = winner.node.state().snapshot();
     let (mut host, round) = behind(winner.node.state());
     winner.step(Event::RingQuorum { ring: ring(2), quorate: true });

@@ -38,23 +38,6 @@ impl State {
         found.map(|(config, host)| config.addresses_to_ping(host)).unwrap_or_default()
     }
 
-    /// Why a daemon must not propose this confirmation during a rolling upgrade.
-    ///
-    /// Older members accept every confirmation unchecked and take it to mean "off". All members must apply an entry in
-    /// the same way, so an unsafe request can only be refused before it enters the log.
-    pub(crate) fn refusal_during_upgrade(&self, node: NodeId, storage_cut_off: bool) -> Option<String> {
-        if !storage_cut_off {
-            return self.evidence_against_off(node);
-        }
-        let name = self.context.node_name(node);
-        resource_groups::addresses_held_by(self, node).filter(|services| !services.is_empty()).map(|_| {
-            format!(
-                "{name} may still hold the IP address of a service, and the older Belay on some hosts would start that address a \
-                 second time. Switch {name} off, and confirm that without --storage-cut-off"
-            )
-        })
-    }
-
     /// An administrator confirms that a host is off, or that it cannot reach the storage.
     pub(in crate::state) fn acknowledge(&mut self, id: &RequestId, by: &str, node: NodeId, storage_cut_off: bool) {
         let name = self.context.node_name(node);

@@ -84,8 +84,7 @@ impl EntryGenerator<'_, '_> {
             5 => Observation::Unmanaged { version, found: self.dice.once_in(2).then(|| self.text()) },
             6 => {
                 let found = self.dice.once_in(2).then(|| self.text());
-                let holds_starts =
-                    found.is_some() && state.protocol().has(belay_proto::FeatureGate::RunningProgramsHoldStarts);
+                let holds_starts = found.is_some() && state.protocol() >= belay_proto::Protocol::V0_4;
                 Observation::UnmanagedProgram { found, holds_starts }
             }
             7 => Observation::LinkIsBack,

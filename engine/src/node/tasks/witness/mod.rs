@@ -23,7 +23,7 @@ use belay_proto::entry::EntryPayload;
 use belay_proto::witness::hand_over::{Answer, Request};
 use belay_proto::witness::service::{News, Order, Pace, Setup};
 use belay_proto::witness::{Pulse, Reading, Report};
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, Span, Timestamp};
 use std::collections::BTreeMap;
 use tracks::{Question, Tracks};
 
@@ -112,7 +112,8 @@ impl WitnessTask {
     /// Runs after every event. `answer` is what this host has to say about its own hand-over.
     pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, answer: Option<Answer>) {
         self.overdue_ms = None;
-        if !replica.state().protocol().has(FeatureGate::WitnessesVeto) {
+        // A host without a state does not know its witnesses, and must leave the service to write to those that it has.
+        if replica.state().config().is_none() {
             return;
         }
         if is_member(replica) && replica.state().overview().context.has_witness() {
@@ -130,7 +131,7 @@ impl WitnessTask {
 
     /// Runs with each heartbeat of the node.
     pub(crate) fn maintain(&mut self, replica: &Replica, step: &mut Step) {
-        if !is_member(replica) || !replica.state().protocol().has(FeatureGate::WitnessesVeto) {
+        if !is_member(replica) {
             return self.access.pause();
         }
         let context = replica.state().overview().context;

@@ -134,9 +134,9 @@ fn folders_with_disks(Overview { context, services, membership }: Overview<'_>) 
     for claim in enabled.flat_map(|(_, record)| record.claims.iter()).filter(|claim| claim.writes) {
         claim.folder().into_iter().for_each(|folder| *folders.entry(folder).or_default() += 1);
     }
-    // The configured witness serves its own directory. Older members would keep creating a second one there.
+    // The configured witness serves its own directory.
     let configured = config.witness.configured.as_ref().map(|witness| Path::new(&witness.path));
-    let is_served = |folder: &Path| configured == Some(folder) && context.has(FeatureGate::HalvesKeepTheirGuests);
+    let is_served = |folder: &Path| configured == Some(folder);
     let is_free = |folder: &str| config.service_mounting(Path::new(folder)).is_none() && !is_served(Path::new(folder));
     folders
         .into_iter()
