@@ -57,7 +57,7 @@ sim: ## simulated clusters with everything going wrong (SEEDS=0..1000 STEPS=3000
 ## HOST_HEALTH=1: in all of them, hosts lose networks for guests, hardware and units. WITNESS=1: all have a witness
 ## FABRIC_FENCING=1: in all of them, fencing only cuts hosts off from their storage
 ## LASTING=libvirt: this stays broken on a host after the faults; another word lists the choices
-## PROTOCOL=12: the hosts know no newer protocol. LONG_QUEUES=1: each host starts and migrates one VM at a time
+## PROTOCOL=14: the hosts know no newer protocol. LONG_QUEUES=1: each host starts and migrates one VM at a time
 ## SEED=42: one of them. TRACE=1: line by line. CUT=…: without the parts that the shrinker names
 ## SCENARIO=FILE: one scenario of tests/data/scenarios, with all that happens in it
 ifdef SCENARIO

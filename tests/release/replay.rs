@@ -1,4 +1,4 @@
-//! Built with the engine of each release. Each line of the input has a snapshot and the entries after it. The answer
+//! Built with the engine of a release. Each line of the input has a snapshot and the entries after it. The answer
 //! has two lines: the resulting snapshot, and a list with the alarms after each entry. If the release cannot read the
 //! input, the first line has the error and the second is empty.
 

@@ -9,6 +9,7 @@ use super::journal::RecordedEvent;
 use super::services::record::ServiceRecord;
 use super::{ROUNDS_KEPT, State, fencing, membership, renamed, snapshot, view};
 use crate::life::Phase;
+use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
 use belay_proto::{BootId, ClusterRequest, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
@@ -173,7 +174,7 @@ impl State {
 
     /// Applies an administrator's request. A client that retries uses the same id, so a known id is ignored (S12).
     fn apply_request(&mut self, via: NodeId, id: &RequestId, by: &str, request: &Request) {
-        if self.knows_request(id) && !crate::mutant::is(crate::mutant::Mutant::RepeatedRequestRunsAgain) {
+        if self.knows_request(id) && !mutant::is(Mutant::RepeatedRequestRunsAgain) {
             return;
         }
         self.requests.receive(&self.context, via, id, by, request);
@@ -196,7 +197,9 @@ impl State {
 
     /// Records that an administrator has changed something in this term, if a host could do that alone.
     pub(super) fn note_request(&mut self) {
-        if self.context.two_node() && self.context.has(FeatureGate::DefaultsAreSafe) {
+        if self.context.two_node()
+            && (self.context.has(FeatureGate::DefaultsAreSafe) || mutant::is(Mutant::NewFieldsComeEarly))
+        {
             self.context.last_request = Some(self.term);
         }
     }

@@ -1,7 +1,8 @@
-//! While a host has a release, this build writes only what that host reads, and decides as it does.
+//! While a host has the last release, this build writes only what that host reads, and decides as it does. That
+//! release still ran all older protocols, so it also shows how their stores have to be replayed.
 
 use super::entries::EntryGenerator;
-use super::released_engine::ReleasedEngines;
+use super::released_engine::ReleasedEngine;
 use super::sequences::rolls;
 use super::written::Dice;
 use belay_engine::state::State;
@@ -25,7 +26,6 @@ fn beside_the_release(entry: Entry, protocol: Protocol) -> Option<Entry> {
 
 /// Random entries that members with this protocol can send.
 fn entries(protocol: Protocol, seed: u64) -> Vec<Entry> {
-    let oldest_reader = Protocol::RELEASES.into_iter().find(|release| protocol <= *release).unwrap_or(protocol);
     let rolls = rolls(seed, 8000);
     let mut dice = Dice::new(&rolls);
     let mut generator = EntryGenerator::new(&mut dice);
@@ -36,21 +36,20 @@ fn entries(protocol: Protocol, seed: u64) -> Vec<Entry> {
             continue;
         };
         state.apply(&entry);
-        assert!(state.since() <= oldest_reader, "protocol {protocol}, seed {seed}: {entry:?}");
+        assert!(state.since() <= Protocol::RELEASED, "protocol {protocol}, seed {seed}: {entry:?}");
         entries.push(entry);
     }
     entries
 }
 
 #[test]
-#[ignore = "needs the git history, from which it builds the releases"]
-fn the_releases_reach_the_same_states_and_alarms_from_random_entries() {
-    let mut differences = Vec::new();
+#[ignore = "needs the git history, from which it builds the release"]
+fn the_release_reaches_the_same_states_and_alarms_from_random_entries() {
+    let (mut release, mut differences) = (ReleasedEngine::start().unwrap(), Vec::new());
     // The protocol between the first two releases is in force only in rare cases, so it gets fewer seeds.
     for (protocol, seeds) in Protocol::RELEASES.map(|it| (it, 30)).into_iter().chain([(Protocol::LOCAL_STATE, 7)]) {
-        let mut releases = ReleasedEngines::start(protocol).unwrap();
         for seed in 0..seeds {
-            let compared = releases.agree(State::new(), &entries(protocol, seed));
+            let compared = release.agrees(State::new(), &entries(protocol, seed));
             differences.extend(compared.err().map(|error| format!("protocol {protocol}, seed {seed}: {error}")));
         }
     }

@@ -25,17 +25,16 @@ use crate::checks::excuses::Excuse;
 use crate::sim::{Daemon, Host, Sim, WorldEvent};
 use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeState;
+use belay_proto::NodeId;
 use belay_proto::alarm::AlarmKind;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::request::ClusterRequest;
-use belay_proto::{FeatureGate, NodeId, Protocol};
 
 impl Sim {
     pub(crate) fn look_after_hosts(&mut self) {
         self.acknowledge_hosts_without_devices();
         self.switch_on_hosts_left_off();
         self.help_hosts_without_storage();
-        self.start_daemons_that_gave_up();
     }
 
     /// A quorate member, and its state. It is a broken host only if there is no other.
@@ -52,17 +51,6 @@ impl Sim {
         let alarms = self.member()?.1.alarms().into_iter();
         let mut about = alarms.filter(|alarm| alarm.hosts.contains(&format!("node{host}")));
         about.find(|alarm| alarm.name == kind.row().name).map(|alarm| alarm.text)
-    }
-
-    fn start_daemons_that_gave_up(&mut self) {
-        if self.member().is_some() {
-            return;
-        }
-        for host in self.ids() {
-            if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.gave_up)) {
-                self.start_daemon_soon(host);
-            }
-        }
     }
 
     /// Powers on the hosts that are off, except those that the cluster is about to fence or to power on by itself.
@@ -86,8 +74,6 @@ impl Sim {
         let Some((_, state)) = self.member() else { return false };
         let outcome = state.node(host).and_then(|node| node.past_fencing.switched_off_by.as_ref());
         self.bmcs.switched_late.contains(&host)
-            && !self.begins_without(Protocol::V0_5)
-            && state.protocol() >= Protocol::V0_5
             && matches!(outcome, Some(FenceOutcome::FoundOff { .. }))
             // With `two_node`, what a host has decided alone is lost if the other one's state wins when they meet.
             // Belay could do better: the host that sent the command could remember it outside the state.
@@ -105,11 +91,10 @@ impl Sim {
     fn acknowledge_hosts_without_devices(&mut self) {
         let Some((through, state)) = self.member() else { return };
         // Belay can resolve swapped devices by itself: "off" is proof if the other host that the device may belong to
-        // is running. The administrator helps only if that does not work, or the protocol is too old for it.
+        // is running. The administrator helps only if that does not work.
         let is_unreadable = |id: &NodeId| {
             self.hosts.get(&self.wired_to(*id)).is_some_and(|h| h.powered)
                 || self.hosts.values().any(|h| h.id != *id && !h.powered)
-                || !state.protocol().has(FeatureGate::EvidenceClearsDevices)
         };
         let is_named =
             |id: &NodeId, why: &str| self.alarm(AlarmKind::HostNotFenced, *id).is_some_and(|text| text.contains(why));

@@ -27,7 +27,6 @@
 //! * Belay could not know yet. For example, the event about a VM that an administrator has just started was lost.
 //! * An administrator has overridden Belay, for example by confirming that a running host is off.
 //! * With `two_node`, a host has decided alone, and such decisions may be lost (`docs/how-to/two-hosts.md`).
-//! * The protocol of an earlier release is active, so the engine has to reproduce that release's bugs (`known_bugs`).
 
 pub(crate) mod answers;
 pub(crate) mod decisions;
@@ -36,7 +35,6 @@ pub(crate) mod executors;
 pub(crate) mod facts;
 mod harm;
 pub(crate) mod health;
-pub(crate) mod known_bugs;
 pub(crate) mod modes;
 pub(crate) mod placement;
 pub(crate) mod services;

@@ -154,9 +154,6 @@ struct Totals {
 
 impl Totals {
     fn add(&mut self, report: Report) {
-        if report.excused {
-            println!("seed {} ends early, at a known fault of an earlier release", report.seed);
-        }
         for excuse in &report.excuses {
             *self.excuses.entry(*excuse).or_default() += 1;
         }

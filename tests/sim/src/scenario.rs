@@ -21,7 +21,7 @@ pub use ask::{Answer, Command};
 pub use event::{Event, GuestEvent};
 pub use expect::{Expect, Expectation};
 pub use file::{Action, Scenario, Step, When};
-pub use play::{Failure, Options, play, store_with_older_build};
+pub use play::{Failure, Options, play, store_with_protocol};
 pub use services::ResourceEvent;
 pub use setup::{Environment, Setup};
 pub use verify::{ClusterUnderTest, check, lines};

@@ -12,7 +12,6 @@ pub use crate::chaos::lasting::LastingFault;
 use crate::chaos::lasting::{self, LastingFaults};
 use crate::chaos::{Chaos, everyday};
 pub use crate::checks::excuses::Excuse;
-use crate::checks::known_bugs::KNOWN_FAULT;
 use crate::checks::placement::must_wait;
 use crate::cut::Reduction;
 use crate::rng::Rng;
@@ -122,8 +121,6 @@ pub struct Report {
     pub decisions: u64,
     /// The invariant violation, if there was one.
     pub failure: Option<Failure>,
-    /// The run stopped early, at a known bug of an earlier release.
-    pub excused: bool,
     /// The excuses that the checks have needed.
     pub excuses: BTreeSet<Excuse>,
     /// The newest lines of the trace, or all of them with `keep_all`.
@@ -157,7 +154,7 @@ const WATCHDOGS: &str = "watchdogs";
 
 fn has_witness(seed: u64, options: &Options) -> bool {
     let is_drawn = || Extra::draw(seed, &options.cut).0.contains(&Extra::Witness);
-    options.protocol.has(FeatureGate::WitnessesVeto) && options.witness.unwrap_or_else(is_drawn)
+    options.witness.unwrap_or_else(is_drawn)
 }
 
 /// Builds the cluster of a seed. Also returns its lasting faults, and the names of what the shrinker can leave out.
@@ -183,14 +180,14 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     if !options.cut.without.contains(WATCHDOGS) && !shape.fabric_fencing {
         shape.draw_watchdogs(&mut Rng::new(seed.rotate_left(17) ^ 0x57a7_c4d0));
     }
-    if extras.contains(&Extra::Patience) && options.protocol.has(FeatureGate::LostHostsGetTime) {
+    if extras.contains(&Extra::Patience) {
         let ride_out = Rng::new(seed ^ 0x71de).pick(&[20, 60, 300]).unwrap_or(60);
         shape.fence_daemon.push_str(&format!(" silent_grace=\"10s\" ride_out=\"{ride_out}s\""));
     } else if options.protocol.has(FeatureGate::DefaultsAreSafe) {
         // Most faults are too short to outlast the default waits, and would then never lead to a fencing.
         shape.fence_daemon.push_str(" silent_grace=\"0\" ride_out=\"0\"");
     }
-    let uses_nfs = extras.contains(&Extra::Nfs) && options.protocol.has(FeatureGate::NfsLocksAreReleased);
+    let uses_nfs = extras.contains(&Extra::Nfs);
     if uses_nfs {
         shape.fence_daemon.push_str(" release_nfs_locks=\"1\"");
     }
@@ -198,7 +195,7 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
         shape.onboard_bmcs = (1..=shape.hosts).collect();
     }
     let (mut chaos, failure_rates) = Chaos::draw(seed, options.cut.clone());
-    if options.services.unwrap_or(extras.contains(&Extra::Services) && options.protocol >= Protocol::SERVICES) {
+    if options.services.unwrap_or(extras.contains(&Extra::Services)) {
         chaos.add_services(&mut shape);
     }
     let mut host_health = HostHealth::default();
@@ -227,9 +224,8 @@ fn begin(seed: u64, options: &Options) -> (Sim, Option<LastingFaults>, Vec<&'sta
     let failure_rates =
         sim.failure_rates.present().into_iter().map(|(name, _)| name).chain(lasting.is_some().then_some(lasting::NAME));
     let failure_rates = failure_rates.chain(has_watchdogs.then_some(WATCHDOGS)).chain(names).collect();
-    // Protocols without joint consensus can lose entries when votes change. And with lasting faults, a broken host
-    // might hold the votes that the others need for quorum.
-    if extras.contains(&Extra::Votes) && !sim.shape.two_node && !sim.begins_without(Protocol::ELECTORATE) && !breaks {
+    // With lasting faults, a broken host might hold the votes that the others need for quorum.
+    if extras.contains(&Extra::Votes) && !sim.shape.two_node && !breaks {
         chaos.add(Fault::VotesChange);
     }
     if extras.contains(&Extra::Hangs) {
@@ -304,8 +300,6 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
             }
         }
     }
-    let excused = sim.facts.violation.take_if(|(invariant, _)| invariant == KNOWN_FAULT).is_some();
-    sim.excuse(Excuse::BugOfRelease, excused);
     let failure = sim.facts.violation.clone();
     Report {
         seed,
@@ -322,7 +316,6 @@ pub fn run_seed(seed: u64, options: &Options) -> Report {
         hash: sim.trace.hash(),
         decisions: sim.trace.decisions(),
         failure: failure.map(|(invariant, what)| Failure { invariant, what, after_faults: !in_chaos }),
-        excused,
         excuses: sim.excuses.take(),
         trace: sim.trace.tail(),
     }
@@ -498,9 +491,7 @@ impl Sim {
             return Some(what);
         }
         self.shape.all().find_map(|vm| {
-            let service = service_of(&vm.name)
-                .ok()
-                .filter(|name| !name.is_resource_group() || state.protocol() >= Protocol::SERVICES)?;
+            let service = service_of(&vm.name).ok()?;
             let Some(record) = state.service(&service) else { return Some(format!("{service} is not known")) };
             let about =
                 |text: &str| Some(format!("{service} {text}: {:?} waiting for {:?}", record.phase, record.waiting));

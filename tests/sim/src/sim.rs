@@ -217,8 +217,6 @@ pub(crate) struct Host {
     pub(crate) is_fabric_fenced: bool,
     pub(crate) daemon: Option<Daemon>,
     pub(crate) restart_disabled: bool,
-    /// Its daemon has exited on purpose, so that the others fence the host. It is not restarted until the next boot.
-    pub(crate) gave_up: bool,
     /// The installed build of Belay.
     pub(crate) build: Build,
     /// `Some` while the operating system is shutting down. The inner value is the delay until it boots again, if it
@@ -278,8 +276,6 @@ pub struct Sim {
     /// Whether every event about a domain's exit has a process id. Otherwise a few lack it, and so do not prove the
     /// exit.
     pub(crate) events_have_pids: bool,
-    /// The newest protocol of the older build.
-    pub(crate) older_protocol: belay_proto::Protocol,
     /// The newest protocol of the newer build.
     pub(crate) newest_protocol: belay_proto::Protocol,
     /// The hosts that stay broken after the faults.
@@ -330,7 +326,6 @@ impl Sim {
             is_fabric_fenced: false,
             daemon: None,
             restart_disabled: false,
-            gave_up: false,
             build: Build::Newer,
             shuts_down: None,
             shutdown_began: 0,
@@ -365,7 +360,6 @@ impl Sim {
             upgrades: false,
             uses_commands: false,
             events_have_pids: false,
-            older_protocol: belay_proto::Protocol::RELEASED,
             newest_protocol: belay_proto::Software::this_build().newest,
             broken: BTreeMap::new(),
             in_maintenance: None,

@@ -1,6 +1,6 @@
 //! Rolling upgrades and downgrades of Belay while VMs keep running.
 //!
-//! An older build is simulated by the current code, limited to the protocols of an earlier release.
+//! An older build is simulated by the current code, limited to the protocol of the last release.
 
 use crate::checks::stability::LateCause;
 use crate::rng::Rng;
@@ -12,7 +12,7 @@ use belay_proto::{NodeId, Protocol, Software};
 /// A build that administrators can install.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
-    /// It knows no protocol after the one that [`Sim::begin_with`] names.
+    /// It knows no protocol after that of the last release.
     Older,
     /// It knows all protocols.
     Newer,
@@ -21,12 +21,11 @@ pub enum Build {
 impl Sim {
     pub(crate) fn software_of(&self, host: NodeId) -> Software {
         let is_older = self.hosts.get(&host).is_some_and(|h| h.build == Build::Older);
-        Software { newest: if is_older { self.older_protocol } else { self.newest_protocol }, ..Software::this_build() }
+        Software { newest: if is_older { Protocol::RELEASED } else { self.newest_protocol }, ..Software::this_build() }
     }
 
-    /// Makes all hosts begin with an older build whose newest protocol is this one. Call it before they boot.
-    pub fn begin_with(&mut self, protocol: Protocol) {
-        self.older_protocol = protocol.min(self.newest_protocol);
+    /// Makes all hosts begin with the older build. Call it before they boot.
+    pub fn begin_with_older_build(&mut self) {
         self.hosts.values_mut().for_each(|host| host.build = Build::Older);
     }
 
@@ -48,7 +47,7 @@ impl Sim {
         self.leave(host, Departure::Keep);
     }
 
-    /// In one run of three, schedules an upgrade from an earlier release, at a different time on each host. Some hosts
+    /// In one run of three, schedules an upgrade from the last release, at a different time on each host. Some hosts
     /// also get the older build installed again.
     pub(crate) fn plan_upgrades(&mut self, rng: &mut Rng) {
         if !rng.chance(33) {
@@ -62,13 +61,8 @@ impl Sim {
                 self.after(again, SimEvent::World(WorldEvent::Install(host, Build::Older)));
             }
         }
-        self.begin_with(rng.pick(&Protocol::RELEASES).unwrap_or(Protocol::RELEASED));
+        self.begin_with_older_build();
         self.upgrades = true;
-    }
-
-    /// Whether the hosts of this run begin with a build that lacks this protocol.
-    pub(crate) fn begins_without(&self, protocol: Protocol) -> bool {
-        self.upgrades && self.older_protocol < protocol
     }
 
     /// When everything works again, administrators finish the upgrade, one host after the other.

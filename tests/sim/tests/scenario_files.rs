@@ -8,9 +8,9 @@
 mod released_engine;
 
 use belay_proto::Protocol;
-use belay_sim::scenario::{Options, Scenario, When, play, store_with_older_build};
+use belay_sim::scenario::{Options, Scenario, When, play, store_with_protocol};
 use libtest_mimic::{Arguments, Failed, Trial};
-use released_engine::ReleasedEngines;
+use released_engine::ReleasedEngine;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -57,16 +57,16 @@ fn run(file: &str, path: &Path) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Plays each scenario in a released protocol, and replays its log with the engine of each release that knows the
-/// protocol.
-fn compare_with_the_release(paths: &[PathBuf], protocol: Protocol) -> Result<(), Failed> {
-    let mut releases = ReleasedEngines::start(protocol)?;
+/// Plays each scenario in the protocol of the last release, and replays its log with the engine of that release.
+fn compare_with_the_release(paths: &[PathBuf]) -> Result<(), Failed> {
+    let mut release = ReleasedEngine::start()?;
     let (mut differences, mut compared) = (Vec::new(), 0);
     for path in paths {
         let file = path.display().to_string();
-        let (state, entries) = store_with_older_build(&Scenario::read(&file, &fs::read_to_string(path)?)?, protocol)?;
+        let (state, entries) =
+            store_with_protocol(&Scenario::read(&file, &fs::read_to_string(path)?)?, Protocol::RELEASED)?;
         compared += entries.len();
-        differences.extend(releases.agree(state, &entries).err().map(|error| format!("{file}: {error}")));
+        differences.extend(release.agrees(state, &entries).err().map(|error| format!("{file}: {error}")));
     }
     assert!(compared > 10 * paths.len(), "only {compared} entries");
     if differences.is_empty() { Ok(()) } else { Err(differences.join("\n").into()) }
@@ -89,11 +89,8 @@ fn main() -> ExitCode {
         let is_slow = cfg!(debug_assertions) && may_run(&title) && is_long(&file, &path);
         Trial::test(title, move || run(&file, &path)).with_ignored_flag(is_slow)
     };
-    let comparison = |protocol| {
-        let (title, found) =
-            (format!("release engines reach the same states and alarms in protocol {protocol}"), found.clone());
-        Trial::test(title, move || compare_with_the_release(&found, protocol)).with_ignored_flag(true)
-    };
-    let trials = Protocol::RELEASES.into_iter().map(comparison).chain(found.iter().cloned().map(trial)).collect();
+    let (title, all) = ("release engine reaches the same states and alarms", found.clone());
+    let comparison = Trial::test(title, move || compare_with_the_release(&all)).with_ignored_flag(true);
+    let trials = found.into_iter().map(trial).chain([comparison]).collect();
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }

@@ -19,14 +19,14 @@ const ONE: NodeId = NodeId(1);
 const TWO: NodeId = NodeId(2);
 const THREE: NodeId = NodeId(3);
 
-/// Three hosts with the protocol of a release, which run two VMs.
-fn cluster(release: Protocol) -> Sim {
-    cluster_of(release, ClusterSpec::new(3, &["a", "b"]))
+/// Three hosts with the protocol of the last release, which run two VMs.
+fn cluster() -> Sim {
+    cluster_of(ClusterSpec::new(3, &["a", "b"]))
 }
 
-fn cluster_of(release: Protocol, shape: ClusterSpec) -> Sim {
+fn cluster_of(shape: ClusterSpec) -> Sim {
     let mut sim = Sim::new(shape, 1);
-    sim.begin_with(release);
+    sim.begin_with_older_build();
     sim.power_on_all();
     sim.settle(400_000);
     assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
@@ -49,62 +49,55 @@ fn alarms(sim: &Sim, at: NodeId) -> Vec<Alarm> {
 
 #[test]
 fn the_newer_protocol_comes_into_force_when_all_hosts_know_it_and_no_vm_moves() {
-    for release in Protocol::RELEASES {
-        let mut sim = cluster(release);
-        let (places, begun) = ((sim.places("a"), sim.places("b")), (sim.start_count("a"), sim.start_count("b")));
-        upgrade(&mut sim, ONE);
-        upgrade(&mut sim, TWO);
-        assert_eq!(protocol(&sim, ONE), release);
-        let alarms = alarms(&sim, THREE);
-        assert!(alarms.iter().any(|alarm| alarm.is(AlarmKind::HostIsOlder) && alarm.hosts == ["node3"]), "{alarms:?}");
-        upgrade(&mut sim, THREE);
-        assert_eq!([ONE, TWO, THREE].map(|host| protocol(&sim, host)), [Protocol::NEWEST; 3]);
-        assert_eq!(((sim.places("a"), sim.places("b")), (sim.start_count("a"), sim.start_count("b"))), (places, begun));
-    }
+    let mut sim = cluster();
+    let (places, begun) = ((sim.places("a"), sim.places("b")), (sim.start_count("a"), sim.start_count("b")));
+    upgrade(&mut sim, ONE);
+    upgrade(&mut sim, TWO);
+    assert_eq!(protocol(&sim, ONE), Protocol::RELEASED);
+    let alarms = alarms(&sim, THREE);
+    assert!(alarms.iter().any(|alarm| alarm.is(AlarmKind::HostIsOlder) && alarm.hosts == ["node3"]), "{alarms:?}");
+    upgrade(&mut sim, THREE);
+    assert_eq!([ONE, TWO, THREE].map(|host| protocol(&sim, host)), [Protocol::NEWEST; 3]);
+    assert_eq!(((sim.places("a"), sim.places("b")), (sim.start_count("a"), sim.start_count("b"))), (places, begun));
 }
 
 #[test]
 fn an_absent_host_that_was_not_upgraded_holds_the_newer_protocol_back_until_it_is_removed_or_upgraded() {
-    for release in Protocol::RELEASES {
-        let mut sim = cluster(release);
-        sim.power_off(THREE, "loses power");
-        upgrade(&mut sim, ONE);
-        upgrade(&mut sim, TWO);
-        assert_eq!(protocol(&sim, ONE), release);
-        sim.power_on(THREE);
-        sim.settle(400_000);
-        upgrade(&mut sim, THREE);
-        assert_eq!(protocol(&sim, THREE), Protocol::NEWEST);
-    }
+    let mut sim = cluster();
+    sim.power_off(THREE, "loses power");
+    upgrade(&mut sim, ONE);
+    upgrade(&mut sim, TWO);
+    assert_eq!(protocol(&sim, ONE), Protocol::RELEASED);
+    sim.power_on(THREE);
+    sim.settle(400_000);
+    upgrade(&mut sim, THREE);
+    assert_eq!(protocol(&sim, THREE), Protocol::NEWEST);
 }
 
 #[test]
 fn a_host_that_gets_the_older_build_again_says_so_stops_acting_and_is_not_fenced() {
-    for release in Protocol::RELEASES {
-        let mut sim = cluster(release);
-        [ONE, TWO, THREE].into_iter().for_each(|host| upgrade(&mut sim, host));
-        let places = (sim.places("a"), sim.places("b"));
-        let host = NodeId(places.0[0]);
-        let other = NodeId(host.0 % 3 + 1);
-        sim.install_build(host, Build::Older);
-        sim.run_for(3_600_000);
-        assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
-        assert_eq!((sim.places("a"), sim.places("b")), places, "its VM runs on");
-        let alarms = (alarms(&sim, host), alarms(&sim, other));
-        let why = if release == Protocol::FIRST { "does not know protocol" } else { "cannot read its store" };
-        assert!(alarms.0.iter().any(|alarm| alarm.text.contains(why)), "{alarms:?}");
-        assert!(alarms.1.iter().any(|alarm| alarm.is(AlarmKind::HostLeftOut)), "{alarms:?}");
-        upgrade(&mut sim, host);
-        sim.settle(400_000);
-        assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
-        assert_eq!((sim.places("a"), sim.places("b")), places);
-    }
+    let mut sim = cluster();
+    [ONE, TWO, THREE].into_iter().for_each(|host| upgrade(&mut sim, host));
+    let places = (sim.places("a"), sim.places("b"));
+    let host = NodeId(places.0[0]);
+    let other = NodeId(host.0 % 3 + 1);
+    sim.install_build(host, Build::Older);
+    sim.run_for(3_600_000);
+    assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
+    assert_eq!((sim.places("a"), sim.places("b")), places, "its VM runs on");
+    let alarms = (alarms(&sim, host), alarms(&sim, other));
+    assert!(alarms.0.iter().any(|alarm| alarm.text.contains("cannot read its store")), "{alarms:?}");
+    assert!(alarms.1.iter().any(|alarm| alarm.is(AlarmKind::HostLeftOut)), "{alarms:?}");
+    upgrade(&mut sim, host);
+    sim.settle(400_000);
+    assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
+    assert_eq!((sim.places("a"), sim.places("b")), places);
 }
 
 #[test]
 fn one_of_two_hosts_that_cannot_follow_is_not_fenced_when_the_other_daemon_restarts() {
-    for (release, reboots) in Protocol::RELEASES.into_iter().flat_map(|release| [(release, false), (release, true)]) {
-        let mut sim = cluster_of(release, ClusterSpec { two_node: true, ..ClusterSpec::new(2, &["a", "b"]) });
+    for reboots in [false, true] {
+        let mut sim = cluster_of(ClusterSpec { two_node: true, ..ClusterSpec::new(2, &["a", "b"]) });
         [ONE, TWO].into_iter().for_each(|host| upgrade(&mut sim, host));
         sim.install_build(TWO, Build::Older);
         sim.run_for(60_000);

@@ -61,8 +61,7 @@ impl ManagedService<'_> {
 
     /// Schedules the next retry after a failed stop.
     pub(super) fn stop_later(&mut self) {
-        let is_repeated =
-            self.context.has(FeatureGate::FailedStopsAreRepeated) || mutant::is(Mutant::NewFieldsComeEarly);
+        let is_repeated = self.context.has(FeatureGate::FailedStopsAreRepeated);
         if matches!(self.record.phase, Phase::Failed { .. }) && is_repeated {
             let failures = self.record.stop_retry.failures;
             let not_before = self.context.time + backoff(AGAIN_AFTER, failures);

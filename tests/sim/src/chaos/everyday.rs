@@ -12,8 +12,8 @@ use crate::seed::CONVERGES_WITHIN_MS;
 use crate::shape::service_of;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::storage_faults::Mount;
+use belay_proto::NodeId;
 use belay_proto::entry::ServiceRequest;
-use belay_proto::{FeatureGate, NodeId};
 
 pub(crate) const FAULTS: [Fault; 5] =
     [Fault::MountHangs, Fault::SwitchReboots, Fault::Backup, Fault::LibvirtStopped, Fault::CablePulled];
@@ -61,7 +61,7 @@ impl Sim {
         let running = self.hosts.values().flat_map(|h| h.hypervisor.domains.keys().map(|name| (h.id, name.clone())));
         let running: Vec<_> = running.collect();
         let Some(((host, guest), kind)) = rng.pick(&running).zip(rng.pick(&FAULTS)) else { return true };
-        let (Ok(service), true) = (service_of(&guest), self.newest_protocol.has(FeatureGate::FencingIsWeighed)) else {
+        let Ok(service) = service_of(&guest) else {
             return true;
         };
         self.trace.fault(self.now, &format!("an ordinary day: {kind:?} for {guest} on node{host}"));

@@ -18,9 +18,7 @@ impl Sim {
         let place = usize::try_from(rng.range(0, last as u64)).unwrap_or(0);
         match rng.range(0, 3) {
             0 if self.shape.vms.len() < 8 => {
-                // 0.1.0 cannot read a space in a name.
-                let blank = if self.begins_without(belay_proto::Protocol::LOCAL_STATE) { "" } else { " " };
-                let name = format!("new{blank}{}", self.shape.version);
+                let name = format!("new {}", self.shape.version);
                 self.shape.vms.push(VmShape::draw(rng, &name, self.shape.hosts));
             }
             1 if self.shape.vms.len() > 1 => {

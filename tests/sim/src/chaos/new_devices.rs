@@ -6,7 +6,7 @@
 use crate::rng::Rng;
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::sim::Sim;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::NodeId;
 
 impl Sim {
     /// An administrator on this host changes the device of any host.
@@ -25,7 +25,7 @@ impl Sim {
     /// Gives the cluster a wrong password for a BMC, for up to 20 minutes. Returns false if that locks the account.
     pub(crate) fn mistype_a_password(&mut self, rng: &mut Rng) -> bool {
         let Some(host) = rng.pick(&self.ids()) else { return true };
-        if self.shape.fabric_fencing || !self.newest_protocol.has(FeatureGate::BmcsMayFalter) {
+        if self.shape.fabric_fencing {
             return true;
         }
         self.bmcs.accounts.entry(host).or_default().has_other_password = true;

@@ -3,7 +3,7 @@
 use crate::rng::Rng;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::host_health::HostPart;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::NodeId;
 
 /// The ports of a switch come up within this time of each other, which `quorum_grace` covers.
 const PORTS_APART_MS: u64 = 45_000;
@@ -28,14 +28,11 @@ impl Sim {
 
     /// The longest outage of these hosts that costs no VM its process, by the manual and for the present configuration.
     pub(super) fn tolerated_outage_ms(&self, hosts: &[NodeId]) -> u64 {
-        let Some((state, config)) = self.member().and_then(|(_, it)| Some((it, it.config()?))) else { return 0 };
+        let Some(config) = self.member().and_then(|(_, state)| state.config()) else { return 0 };
         let settings = &config.fence_daemon;
-        let (is_patient, is_switch) = (state.protocol().has(FeatureGate::LostHostsGetTime), hosts.len() > 1);
-        let grace = match self.shape.witness {
-            _ if !is_patient => 0,
-            true => settings.quorum_grace.0,
-            false => settings.silent_grace.unwrap_or_default().0,
-        };
+        let is_switch = hosts.len() > 1;
+        let grace =
+            if self.shape.witness { settings.quorum_grace } else { settings.silent_grace.unwrap_or_default() }.0;
         let has_half = |votes: u32| 2 * votes == config.nodes.values().map(|node| node.votes).sum::<u32>();
         let most_votes = config.nodes.values().map(|node| node.votes).max().unwrap_or_default();
         // A host that keeps its quorum alone sees only that the others are lost, as if their cables were pulled.

@@ -7,7 +7,7 @@ use crate::shape::service_of;
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use crate::world::definitions::definition;
 use belay_proto::entry::{Request, ServiceRequest};
-use belay_proto::{ClusterRequest, DefinitionText, FeatureGate, NodeId};
+use belay_proto::{ClusterRequest, DefinitionText, NodeId};
 
 const NEW_NAME: &str = "renamed";
 const UUID: &str = "be1a0000-0000-4000-8000-ffffffffffff";
@@ -15,7 +15,7 @@ const UUID: &str = "be1a0000-0000-4000-8000-ffffffffffff";
 impl Sim {
     /// Returns false if an invariant is violated.
     pub(crate) fn rename_a_vm(&mut self, rng: &mut Rng) -> bool {
-        if self.shape.keeps_definitions && self.newest_protocol.has(FeatureGate::RenamedVmsKeepTheirPast) {
+        if self.shape.keeps_definitions {
             self.try_to_rename(rng);
         }
         self.violation().is_none()

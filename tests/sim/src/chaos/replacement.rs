@@ -4,17 +4,14 @@ use super::lasting::LastingFault;
 use crate::rng::Rng;
 use crate::seed::CONVERGES_WITHIN_MS;
 use crate::sim::Sim;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::NodeId;
 
 impl Sim {
     /// Returns false if an invariant is violated.
     pub(crate) fn replace_a_host(&mut self, rng: &mut Rng) -> bool {
         let (last, first) = (NodeId(self.shape.hosts), NodeId(1));
         // The others must keep their quorum, and must not become a cluster of two.
-        if self.shape.hosts < 4
-            || !self.shape.votes.is_empty()
-            || !self.newest_protocol.has(FeatureGate::RemovalsAreChecked)
-        {
+        if self.shape.hosts < 4 || !self.shape.votes.is_empty() {
             return true;
         }
         self.broken.insert(last, LastingFault::PowerAndDevice);

@@ -86,11 +86,8 @@ impl Sim {
         } else if rng.chance(30)
             && let Some(through) = rng.pick(&others)
         {
-            let may_switch_on = self
-                .member()
-                .is_some_and(|(_, state)| state.protocol().has(belay_proto::FeatureGate::HostsAreSwitchedOnByRequest));
             let request = match self.hosts.get(&host) {
-                Some(h) if !h.powered && may_switch_on => ClusterRequest::SwitchOn { node: host, method: None },
+                Some(h) if !h.powered => ClusterRequest::SwitchOn { node: host, method: None },
                 _ => ClusterRequest::Fence { node: host },
             };
             self.ask_with_new_id(through, &request.into());

@@ -8,14 +8,11 @@ use crate::seed::CONVERGES_WITHIN_MS;
 use crate::shape::{ClusterSpec, domain_of};
 use crate::sim::{Sim, SimEvent, WorldEvent};
 use belay_proto::backup::SavedCluster;
-use belay_proto::{ClusterRequest, NodeId, Protocol};
+use belay_proto::{ClusterRequest, NodeId};
 
 impl Sim {
     /// Returns false if an invariant is violated.
     pub(crate) fn restore_a_backup(&mut self, rng: &mut Rng) -> bool {
-        if self.newest_protocol < Protocol::V0_3 {
-            return true;
-        }
         let Some((_, state)) = self.member() else { return true };
         let (saved, shape) = (state.backup(), ClusterSpec { version: 2, ..self.shape.clone() });
         let empty = ClusterSpec {

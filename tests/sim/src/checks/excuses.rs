@@ -9,7 +9,6 @@ use crate::sim::Sim;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "the summary prints these names, and the checks explain them")]
 pub enum Excuse {
-    BugOfRelease,
     // An administrator has overridden Belay, or has left it no time.
     RunningHostConfirmedOff,
     DisarmedTooLate,

@@ -41,7 +41,6 @@ impl Sim {
         if let Some(other) = elsewhere
             && !self.excuse(Excuse::PairRestartsInPlace, again)
         {
-            self.excuse_forgotten_split(host, other);
             self.report_violation(
                 "S2",
                 format!("{service} is started on node{host}; nothing proves that it does not run on node{other}"),
@@ -78,16 +77,12 @@ impl Sim {
         // The window applies to the time of the decision, since the start itself may be queued on the host.
         let Some(decided) = state.service(service).and_then(|record| record.transition) else { return };
         let (allowed, window) = (policy.max_restarts as usize, policy.restart_expire_time);
-        let is_first_release = state.protocol() == belay_proto::Protocol::FIRST;
         let died_here = self.facts.died.remove(domain_of(service)) == Some(host);
         let (at, last, restarts) =
             self.facts.restarts_in_place.entry(service.clone()).or_insert((host, epoch, BTreeMap::new()));
-        // If all hosts are downgraded to 0.1.0, that release sets their newer stores aside and begins again with the
-        // first epoch. No newer build is running then that could keep the count.
-        let begins_anew = is_first_release && epoch < *last;
         // A restart in place advances the epoch by one. A larger step means that the engine has placed the service
         // anew, which resets the count even if it chose the same host.
-        let moved_on = *at != host || epoch > last.next() || begins_anew;
+        let moved_on = *at != host || epoch > last.next();
         if moved_on {
             (*at, *restarts) = (host, BTreeMap::new());
         }
@@ -200,7 +195,6 @@ impl Sim {
         let Some(h) = self.hosts.get(&host) else { return };
         let Some(state) = h.daemon.as_ref().map(|daemon| daemon.node.state()) else { return };
         let ours = state.services().filter(|(_, record)| !record.frozen && record.phase.owner() == Some(host));
-        let ours = ours.filter(|(_, record)| !self.leaves_during_search(host, &record.phase));
         // Excused: a VM that was started by hand so recently that Belay cannot have noticed it.
         let quorate_since = h.daemon.as_ref().and_then(|daemon| daemon.quorate_since).unwrap_or(self.now);
         let known = |domain: &SimDomain| !domain.by_hand || domain.since.max(quorate_since) + 2000 < self.now;
@@ -275,7 +269,6 @@ impl Sim {
         let Some(away) = since.map(|since| state.time().since(since)) else { return };
         if let Some(grace) = state.config().map(|config| config.fence_daemon.daemon_grace)
             && away < grace
-            && !self.has_lost_its_grace(host, victim, grace)
             && !self.is_to_be_fenced_on_request(victim)
             && state.node(victim).is_none_or(|node| node.hanging_storage.fencing_decided().is_none())
             && !self.excuse(Excuse::FencerMissedAnswer, self.has_missed_answer(state, victim))

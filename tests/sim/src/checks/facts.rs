@@ -84,14 +84,8 @@ pub(crate) struct GroundTruth {
     pub(crate) fenced_at: BTreeMap<NodeId, u64>,
     /// The last committed entry of each term (S5).
     pub(crate) last_committed: BTreeMap<Term, Index>,
-    /// The terms under the protocol of 0.1.0 whose majority ignored the hosts that had not joined yet.
-    pub(crate) terms_of_too_few: BTreeSet<Term>,
     /// The boots of hosts that the cluster has proven down.
     pub(crate) fenced_boots: BTreeSet<String>,
-    /// The hosts that unfenced themselves before the fence agent closed their port, which is a bug of 0.1.0.
-    pub(crate) unfenced_too_early: BTreeSet<NodeId>,
-    /// The hosts that have returned from a partition, and have not sent their list of VMs since.
-    pub(crate) unlisted_since_split: BTreeSet<NodeId>,
     /// The daemons that can carry the cluster clock into the next view. `clock_ahead` is the largest lead that cluster
     /// time has had over simulated time.
     pub(crate) last_members: BTreeSet<(NodeId, Incarnation)>,
@@ -261,7 +255,6 @@ impl Sim {
 
     /// Runs the checks of an entry that a member has just applied.
     pub(crate) fn check_applied_entry(&mut self, host: NodeId, quorate: bool, record: &PersistRecord) {
-        self.excuse_lost_entries(host, record);
         self.note_fenced_boots(host);
         self.note_disarmed_watchdogs();
         if let EntryPayload::Carried { vm, .. } = &record.entry.what {
@@ -288,7 +281,6 @@ impl Sim {
             self.check_answers_kept(host);
         }
         self.check_guards(host, record);
-        self.note_return_from_split(record);
         self.check_protocol_of_state(host);
         self.check_removals(host, record);
         self.check_placement(host);
@@ -340,20 +332,17 @@ impl Sim {
     }
 
     /// Checks that the plans have left nothing undecided: a `Tick` at which nothing is due must decide nothing.
-    ///
-    /// Older protocols are excused, because they do not repeat the plans until all are done.
     fn check_plans(&mut self, host: NodeId) {
         let state = self.daemon(host).map(|daemon| daemon.node.state());
-        if let Some(what) = state.filter(|s| s.protocol() >= Protocol::PLANS).and_then(State::needless_tick_decides) {
+        if let Some(what) = state.and_then(State::needless_tick_decides) {
             self.report_violation("plans", what);
         }
     }
 
-    /// Checks that the state contains nothing that the oldest release with the active protocol could not read (S16).
+    /// Checks that the state contains nothing that members with the active protocol could not read (S16).
     fn check_protocol_of_state(&mut self, host: NodeId) {
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
-        let oldest_reader = Protocol::RELEASES.into_iter().find(|release| state.protocol() <= *release);
-        if oldest_reader.is_some_and(|release| state.since() > release) {
+        if state.protocol() == Protocol::RELEASED && !Protocol::RELEASED.carries(state) {
             self.report_violation("S16", format!("the state of node{host} needs protocol {}", state.since()));
         }
     }
@@ -361,11 +350,7 @@ impl Sim {
     /// Fails the run if a guard has found a violation. The guard has rolled the wrong decision back, but making it is
     /// still a bug.
     fn check_guards(&mut self, host: NodeId, record: &PersistRecord) {
-        let mut guards = record.events.iter().filter(|event| event.kind == EventKind::Guard);
-        let from = record.entry.from;
-        let is_excused = |event| self.guard_ignores_answer(host, from, event) || self.guard_divides_group(host, event);
-        let Some(event) = guards.find(|event| !is_excused(*event)) else { return };
-        self.excuse_guard_violation(host, record);
+        let Some(event) = record.events.iter().find(|event| event.kind == EventKind::Guard) else { return };
         let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let of_service = event.service.as_ref().and_then(|service| state.service(service)?.violation.as_ref());
         let of_host = event.node.and_then(|node| state.node(node)?.refused.as_ref());
@@ -465,9 +450,6 @@ impl Sim {
         let term = daemon.node.state().term();
         let chain = daemon.chains.get(&committed).copied();
         daemon.chains.retain(|index, _| *index >= committed);
-        if self.counts_too_few_hosts(host) {
-            self.facts.terms_of_too_few.insert(term);
-        }
         let last_committed = self.facts.last_committed.entry(term).or_default();
         *last_committed = committed.max(*last_committed);
         let Some(chain) = chain else { return };

@@ -11,19 +11,17 @@ use crate::sim::Sim;
 use belay_engine::life::Phase;
 use belay_engine::state::State;
 use belay_engine::state::services::record::ExtraCopy;
+use belay_proto::NodeId;
 use belay_proto::agent::DomainState;
 use belay_proto::guest::Hung;
-use belay_proto::{FeatureGate, NodeId};
 
 /// Within this time, Belay learns of a guest even if its event was lost, and notices that storage has recovered.
 const KNOWN_AFTER_MS: u64 = 35_000;
 
 impl Sim {
-    /// Runs when `host` has applied the entry that decides to fence the member `victim`. Older protocols are excused,
-    /// because they do not weigh the harm.
+    /// Runs when `host` has applied the entry that decides to fence the member `victim`.
     pub(super) fn check_harm(&mut self, host: NodeId, victim: NodeId) {
-        let state = self.daemon(host).map(|daemon| daemon.node.state());
-        let Some(state) = state.filter(|state| state.protocol().has(FeatureGate::FencingIsWeighed)) else { return };
+        let Some(state) = self.daemon(host).map(|daemon| daemon.node.state()) else { return };
         let harm = self.working_guest(state, victim).map(|name| format!("that kills {name}, which works"));
         if let Some(harm) = harm.or_else(|| (!has_gain(state, victim)).then(|| "no service can start then".to_owned()))
         {

@@ -12,7 +12,7 @@ use belay_engine::state::State;
 use belay_engine::state::membership::record::NodeState;
 use belay_engine::state::membership::record::{Readiness, ReadyFor};
 use belay_engine::state::services::record::ServiceRecord;
-use belay_proto::{FeatureGate, Index, NodeId, ServiceName};
+use belay_proto::{Index, NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
@@ -116,7 +116,7 @@ pub(crate) fn violated_rule(state: &State, name: &ServiceName, node: NodeId) -> 
         return Some("its domain does not contain it".into());
     }
     let is_active = |unit: &str| state.node(node).is_some_and(|host| host.health.has_unit(unit) == Some(true));
-    if state.protocol().has(FeatureGate::HostHealthCounts) && !vm.requires_units.iter().all(|unit| is_active(unit)) {
+    if !vm.requires_units.iter().all(|unit| is_active(unit)) {
         return Some("a unit that it requires is not active".into());
     }
     let company = others(node).next().map(|(other, _)| other);

@@ -12,7 +12,7 @@ use belay_engine::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::entry::{EntryPayload, Observation, WorkOutcome};
 use belay_proto::resources::{Order, Presence};
 use belay_proto::tree::{Claim, ResourceGroup};
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ServiceName};
 
 /// Within this many milliseconds, the cluster must know what a member with a working resource agent has.
 const KNOWN_AFTER: u64 = 20_000;
@@ -189,8 +189,7 @@ impl Sim {
             let is_known = record.phase.may_run_on(victim) && !record.phase.is_stuck_on(victim)
                 || record.extra_copies.get(&victim) == Some(&ExtraCopy::Tolerated) && !other.is_resource_group();
             // Excused: a VM whose disk hangs is down already. If the disk has just recovered, Belay cannot know yet.
-            let is_down = state.protocol().has(FeatureGate::FencingIsWeighed)
-                && !other.is_resource_group()
+            let is_down = !other.is_resource_group()
                 && (self.lacks_disk(victim, domain_of(other)) || self.storage_has_just_returned(victim));
             is_known && !is_down && !depends(state, other, name) && self.places(domain_of(other)).contains(&victim.0)
         };

@@ -7,10 +7,9 @@ use super::ask::Command;
 use super::event::{self, Event, Names};
 use super::expect::{self, Expectation};
 use super::setup::{Environment, Setup, describes};
-use super::words::{LineError, ScenarioError, Word, Words, line_error, milliseconds, number, split};
+use super::words::{LineError, ScenarioError, Word, Words, line_error, milliseconds, split};
 use crate::shape::domain_of;
 use belay_config::{Severity, Validated};
-use belay_proto::Protocol;
 
 /// A scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,8 +20,8 @@ pub struct Scenario {
     pub setup: Setup,
     /// The hosts are off at the start.
     pub cold: bool,
-    /// The hosts begin with a build that knows no protocol after this one.
-    pub protocol: Option<Protocol>,
+    /// Whether the hosts begin with a build that knows only the protocol of the last release.
+    pub begins_with_release: bool,
     /// Parts of the warnings that its configuration must cause.
     pub warnings: Vec<String>,
     /// It also runs on real daemons and VMs.
@@ -92,7 +91,7 @@ impl Scenario {
             file: file.to_owned(),
             setup: Setup::default(),
             cold: false,
-            protocol: None,
+            begins_with_release: false,
             warnings: Vec::new(),
             real: false,
             steps: Vec::new(),
@@ -129,10 +128,9 @@ impl Scenario {
         } else if words.take("also on real hosts") {
             self.real = true;
             words.end("'also on real hosts' stands alone")?;
-        } else if words.take("protocol") {
-            let protocol = number(words.need("its number", "write: protocol 11")?)?;
-            self.protocol = Some(Protocol(u16::try_from(protocol).unwrap_or(u16::MAX)));
-            words.end("write: protocol 11")?;
+        } else if words.take("begins with the last release") {
+            self.begins_with_release = true;
+            words.end("'begins with the last release' stands alone")?;
         } else if words.take("warning") {
             self.warnings.push(words.quoted("say which, in quotes: warning \"never forgotten\"")?);
         } else if words.peek().is_some_and(describes) {

@@ -83,10 +83,9 @@ pub fn play(scenario: &Scenario, options: Options) -> Result<u64, Failure> {
 ///
 /// # Errors
 /// If its configuration is not valid.
-pub fn store_with_older_build(scenario: &Scenario, newest: Protocol) -> Result<(State, Vec<Entry>), String> {
+pub fn store_with_protocol(scenario: &Scenario, newest: Protocol) -> Result<(State, Vec<Entry>), String> {
     let mut player = Player::new(scenario, Options { seed: 1, trace: false })?;
     player.sim.newest_protocol = newest;
-    player.sim.begin_with(scenario.protocol.unwrap_or(newest));
     let _ = player.play();
     let longest = player.sim.hosts.values().map(|host| &host.disk).max_by_key(|disk| disk.entries());
     Ok(longest.map(Disk::content).unwrap_or_default())
@@ -97,8 +96,8 @@ impl<'a> Player<'a> {
         let mut sim = Sim::new(shape(&scenario.setup, &scenario.warnings)?, options.seed);
         sim.trace.live = options.trace;
         sim.trace.keep_history();
-        if let Some(protocol) = scenario.protocol {
-            sim.begin_with(protocol);
+        if scenario.begins_with_release {
+            sim.begin_with_older_build();
         }
         // A fenced host boots only when the scenario says so.
         sim.failure_rates.stays_off = 100;

@@ -13,7 +13,7 @@ use belay_engine::state::State;
 use belay_proto::entry::EntryPayload;
 use belay_proto::history::EventName;
 use belay_proto::ring::RingMessage;
-use belay_proto::{BootId, Incarnation, Index, NodeId, Protocol, Timestamp};
+use belay_proto::{BootId, Incarnation, Index, NodeId, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 
 impl Sim {
@@ -138,14 +138,6 @@ impl Sim {
                     let in_ms = at.saturating_sub(self.now_of(host).mono_ms);
                     self.set_timer(host, in_ms);
                 }
-                Action::GiveUp => {
-                    self.trace.fault(self.now, &format!("the daemon of node{host} gives up"));
-                    self.lose_daemon(host);
-                    if let Some(h) = self.hosts.get_mut(&host) {
-                        h.gave_up = true;
-                    }
-                    return;
-                }
                 Action::PowerOff => {
                     let delay = self.rng.range(20, 500);
                     self.host_after(host, delay, HostEvent::ShutDown);
@@ -267,16 +259,11 @@ impl Sim {
         let now = self.now_of(host);
         self.last_run_id += 1;
         let (run_id, software) = (self.last_run_id, self.software_of(host));
-        let Some(h) = self.hosts.get_mut(&host).filter(|h| h.daemon.is_none() && !h.restart_disabled && !h.gave_up)
-        else {
+        let Some(h) = self.hosts.get_mut(&host).filter(|h| h.daemon.is_none() && !h.restart_disabled) else {
             return;
         };
         // Like the real daemon, turn the mark into a lasting note that the state is lost, which a new entry clears.
         h.disk.lost |= std::mem::take(&mut h.disk.incomplete);
-        // 0.1.0 sets a newer store aside. Later releases leave it untouched, and do not join the cluster.
-        if h.disk.protocol() > software.newest && software.newest == Protocol::FIRST {
-            h.disk.damage();
-        }
         let is_newer = h.disk.protocol() > software.newest;
         let (version, conf) = h.conf.clone();
         let state = if is_newer { State::new() } else { h.disk.load() };

@@ -11,8 +11,8 @@ use crate::world::vm_executor::{done, unknown};
 use belay_driver::vm::{Listing, Reply};
 use belay_engine::life::Phase;
 use belay_engine::state::State;
+use belay_proto::NodeId;
 use belay_proto::agent::{AgentEvent, Answer, DomainState, FaultKind};
-use belay_proto::{NodeId, Protocol};
 
 /// Why a guest is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,8 +178,7 @@ impl Sim {
         let forgotten = |host: &NodeId, name: &String, why| {
             let record = state.service(&service_of(name).ok()?)?;
             let ours = record.phase == Phase::Started { owner: *host } && !record.frozen;
-            let ends = why == PauseReason::HasRoom
-                || why == PauseReason::Panicked && state.protocol() >= Protocol::LOCAL_STATE;
+            let ends = why == PauseReason::HasRoom || why == PauseReason::Panicked;
             (ours && ends).then(|| format!("{name} stands still on node{host}: {why:?}"))
         };
         // Excused: hosts whose libvirt is dead, because only libvirt can report a pause or resume a guest.

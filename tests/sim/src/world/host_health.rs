@@ -12,7 +12,7 @@ use belay_proto::health::{
     Carrier, HealthReport, InactiveState, InactiveUnit, Level, Network, NetworkReport, NetworksByDomain, Source,
     Symptom, Uplink, Watchlist,
 };
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ServiceName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The bridges that seeds use. The hosts have a route to the gateway of the second one.
@@ -222,7 +222,6 @@ impl Sim {
             |id: NodeId| self.host_health.lost.iter().all(|((of, _), (_, until))| *of != id || *until <= self.now);
         let takes = |id: &NodeId| is_whole(*id) && self.can_run(vm, *id) && violated_rule(state, vm, *id).is_none();
         networks.any(|network| self.lost_since(owner, HostPart::Uplink(network.name.clone())).is_some())
-            && state.protocol().has(FeatureGate::HostHealthCounts)
             // No VM migrates from a broken host, or while a copy may be on one.
             && self.is_usable(owner)
             && state.service(vm).is_some_and(|record| record.suspects.is_empty() && record.extra_copies.is_empty())

@@ -111,7 +111,6 @@ impl Sim {
         self.leave_write_behind(host);
         let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered) else { return };
         (h.powered, h.corosync, h.held_events, h.dies_after_actions) = (false, false, None, None);
-        h.gave_up = false;
         h.hypervisor = crate::world::hypervisor::Hypervisor::default();
         h.resources = Resources::default();
         self.trace.fault(self.now, &format!("node{host} {why}"));
@@ -151,7 +150,6 @@ impl Sim {
             let in_order =
                 heard && self.daemon(host).is_some_and(|daemon| daemon.node.quorate() && daemon.node.has_announced());
             self.check_left_behind(host, in_order);
-            let in_order = in_order && !self.keeps_ended_vm(host);
             self.lose_daemon(host);
             if let Some(h) = self.hosts.get_mut(&host) {
                 // A frozen VM may be left here. When it is unfrozen, the others need proof that the host is off, and so
@@ -302,11 +300,6 @@ impl Sim {
             let now = self.now;
             self.set_storage_fault(host, None);
             self.heal_resources(host);
-            let Some(h) = self.hosts.get_mut(&host) else { continue };
-            // An administrator starts it again.
-            if std::mem::take(&mut h.gave_up) {
-                self.start_daemon_soon(host);
-            }
             let Some(h) = self.hosts.get_mut(&host) else { continue };
             h.disk.full_until = h.disk.full_until.min(now);
             h.hypervisor.silent_until = h.hypervisor.silent_until.min(now);

@@ -9,7 +9,7 @@ use belay_engine::node::Event;
 use belay_proto::entry::Request;
 use belay_proto::history::EventName;
 use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchState, PatchStatus, PatchStep, PatchTask};
-use belay_proto::{ClusterRequest, FeatureGate, NodeId, Span};
+use belay_proto::{ClusterRequest, NodeId, Span};
 use std::collections::BTreeMap;
 
 /// A step may take this long, because VMs can wait long for a host that has repeatedly been unhealthy. After an hour,
@@ -108,7 +108,7 @@ impl Sim {
                 && record.down_since.is_some()
                 && record.host_history.ran_on.is_some_and(|former| done.contains(&former))
         })?;
-        state.protocol().has(FeatureGate::PatchWaitsForRestartedVms).then(|| format!("{name} is still down"))
+        Some(format!("{name} is still down"))
     }
 
     fn patch_run(&self) -> Option<PatchStatus> {

@@ -23,7 +23,6 @@ impl Sim {
     pub(crate) fn cut_off(&mut self, host: NodeId) {
         self.trace.fault(self.now, &format!("node{host} is cut off from its storage"));
         self.exempt_from_single_copy(host);
-        self.excuse_early_unfencing(host);
         if let Some(h) = self.hosts.get_mut(&host) {
             h.is_fabric_fenced = true;
             h.resources.cut_off();
@@ -44,7 +43,6 @@ impl Sim {
     pub(crate) fn open_storage(&mut self, host: NodeId) {
         let Some(h) = self.hosts.get_mut(&host) else { return };
         h.is_fabric_fenced = false;
-        self.facts.unfenced_too_early.remove(&host);
         // Excused: Belay has never used the fencing of this boot as proof, so its domains become ordinary copies again.
         if !self.facts.fenced_boots.contains(&h.boot_id()) {
             let copies = h.hypervisor.domains.values_mut().filter(|copy| copy.origin == Origin::Exempt);
@@ -84,7 +82,7 @@ impl Sim {
             let state = h.daemon.as_ref().filter(|daemon| daemon.node.quorate()).map(|daemon| daemon.node.state());
             h.is_fabric_fenced && state.and_then(|state| state.node(h.id)).is_some_and(NodeRecord::takes_services)
         };
-        let host = self.hosts.values().filter(|h| !self.facts.unfenced_too_early.contains(&h.id)).find(serves)?.id;
+        let host = self.hosts.values().find(serves)?.id;
         Some(format!("node{host} takes services, and is cut off from its storage"))
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::sim::{DaemonEvent, Sim, SimEvent, WorldEvent};
 use belay_proto::entry::EntryPayload;
-use belay_proto::{Index, NodeId, Protocol, Span};
+use belay_proto::{Index, NodeId, Span};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimWatchdog {
@@ -71,8 +71,7 @@ impl Sim {
 
     /// Asks the cluster to request a new arming if `cluster.conf` has a longer timeout than the device.
     fn review_watchdog(&mut self, host: NodeId, asked: Index, timeout: Span) {
-        let state =
-            self.daemon(host).map(|daemon| daemon.node.state()).filter(|state| state.protocol() >= Protocol::POWER);
+        let state = self.daemon(host).map(|daemon| daemon.node.state());
         if state.and_then(|state| state.config()).is_some_and(|config| config.fence_daemon.watchdog_timeout > timeout) {
             self.report(host, EntryPayload::WatchdogOutdated { asked });
         }
