@@ -210,9 +210,6 @@ rules! {
         ShutdownsMigrateAnew,
         /// An enable that found leftovers of a failed stop had their host fenced, even twice within an hour.
         EnableFencesNoHost,
-        /// Two events about modes and migrations were worded differently, and the event at the end of maintenance
-        /// counted VMs that had not left.
-        ReturningVmsAreCounted,
         /// A fence device that reported a running member as off raised an alarm, but was still accepted as proof when
         /// that host was lost.
         FalseOffBarsDevices,
@@ -249,9 +246,6 @@ rules! {
         /// With `two_node`, a copy was adopted before the host that was to start the VM had said whether it had done
         /// so.
         HeldStartsAskTheirOwner,
-        /// The event about a cancelled fencing always said that the host was back, and never that a fence agent might
-        /// still act.
-        AvertedFencingSaysWhy,
         /// A rolling update moved on to the next host before the VMs that it had stopped were running again.
         PatchWaitsForRestartedVms,
         /// A rolling update kept its host in maintenance although a service had no other host.
@@ -260,11 +254,11 @@ rules! {
         ChecksBackOff,
         /// With `two_node`, a late report from a discarded history made the cluster ignore the checks of that host.
         ChecksOfOtherHistoriesAreIgnored,
-        /// No event said why a restart took place on another host, and one said "1 restarts".
+        /// No event said why a restart took place on another host.
         RecoveriesAreExplained,
         /// A host that had not yet reported what it runs held back starts only while it was a member.
         UnverifiedHostsHoldStarts,
-        /// Wait reasons, the faults of VMs and the events about both were stored as sentences.
+        /// Wait reasons and the faults of VMs were stored as sentences.
         ReasonsAreData,
         /// Hosts did not report their CPU, huge pages and link, or what prevents the migration of a VM. Placement saw one
         /// pool of memory on each host, all of which VMs could use.
@@ -316,12 +310,8 @@ rules! {
         PercentSignsAreRead,
         /// A host that shut down stopped a VM as soon as its migration had failed once to each other host.
         RebootsRetryMigrations,
-        /// A request for a VM whose host had stopped `belayd` was told to wait for a fencing that never comes.
-        StoppedDaemonsAreNamed,
         /// A rolling update paused if the new version of Belay worded a known finding differently.
         FindingsAreComparedByKind,
-        /// What an administrator had asked for, such as a fence test, led to events with the severity of a failure.
-        RequestsAreNoFailures,
         /// A check that had begun before a VM got other disks raised an alarm if a former image was deleted.
         NewDisksAreChecked,
     }

@@ -72,9 +72,8 @@ pub(crate) enum Event<'a> {
     StopFailed { reason: &'a str, is_repeated: bool },
     /// Like `StopFailed`, for a resource group. Belay may be able to recover it without an administrator.
     ResourcesLeft { reason: &'a str },
-    /// It crashed. `in_place` says whether its owner may restart it immediately, without placement. `has_singular` is
-    /// passed to [`RecoveryAction::describe`].
-    Died { decision: RecoveryAction, policy: &'a Policy, in_place: bool, has_singular: bool },
+    /// It crashed. `in_place` says whether its owner may restart it immediately, without placement.
+    Died { decision: RecoveryAction, policy: &'a Policy, in_place: bool },
     /// Its guest powered itself off, and its policy accepts that.
     PoweredOff,
     /// An administrator saved the VM's memory through libvirt, which stops the VM.
@@ -227,18 +226,14 @@ pub(crate) fn next(phase: &Phase, event: &Event<'_>, name: &dyn Fn(NodeId) -> St
             Started { owner }
             | EndedFrozen { owner, .. }
             | Locating { owner, left: GoneReason::Missing | GoneReason::Interrupted | GoneReason::Halted, then: None },
-            Event::Died { decision, policy, in_place, has_singular },
+            Event::Died { decision, policy, in_place },
         ) => {
             let phase = match decision {
                 RecoveryAction::Restart(_) if *in_place => Starting { owner: *owner },
                 RecoveryAction::Restart(_) | RecoveryAction::RelocateExceeded | RecoveryAction::Relocate => waiting,
                 RecoveryAction::DisableExceeded | RecoveryAction::Disable => Disabled,
             };
-            Transition::new_epoch(
-                phase,
-                EventName::RecoveryDecided,
-                decision.describe(policy, &name(*owner), *has_singular),
-            )
+            Transition::new_epoch(phase, EventName::RecoveryDecided, decision.describe(policy, &name(*owner)))
         }
         (
             Started { .. } | EndedFrozen { .. } | Locating { left: GoneReason::Missing, then: None, .. },

@@ -26,12 +26,9 @@ pub(crate) enum RecoveryAction {
 
 impl RecoveryAction {
     /// The history text for the decision. `host_name` is the host on which the service crashed.
-    ///
-    /// The text is part of the replicated state, so without `has_singular` it keeps the "1 restarts" of older
-    /// protocols.
-    pub(crate) fn describe(self, policy: &Policy, host_name: &str, has_singular: bool) -> String {
+    pub(crate) fn describe(self, policy: &Policy, host_name: &str) -> String {
         let (max, window) = (policy.max_restarts, policy.restart_expire_time);
-        let restarts = if max == 1 && has_singular { "restart is" } else { "restarts are" };
+        let restarts = if max == 1 { "restart is" } else { "restarts are" };
         match self {
             Self::Restart(_) if max == 0 => format!("restarting on {host_name}"),
             Self::Restart(count) if window.is_zero() => format!("restarting on {host_name} (restart {count} of {max})"),

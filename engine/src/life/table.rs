@@ -64,7 +64,7 @@ fn title(phase: &Phase) -> &'static str {
 }
 
 fn events(policy: &Policy) -> Vec<(&'static str, Event<'_>)> {
-    let died = |decision, in_place| Event::Died { decision, policy, in_place, has_singular: true };
+    let died = |decision, in_place| Event::Died { decision, policy, in_place };
     vec![
         ("an administrator enables it", Event::Enabled),
         ("an administrator relocates it while it is stopped", Event::Relocated),

@@ -75,10 +75,10 @@ impl Overview<'_> {
                 remaining.blocked.push(format!("{name} may run there, and {} is absent", host_name(node)));
             }
             (_, Some(wait @ MoveWait::Blocked(_))) if counts_as_started => {
-                remaining.blocked.push(format!("{name} {}", wait.legacy_text(self.context)))
+                remaining.blocked.push(format!("{name} {}", wait.stored_text(self.context)))
             }
             (_, Some(wait)) if record.moves.job.is_some() => {
-                remaining.waiting.push(format!("{name} ({})", wait.legacy_text(self.context)))
+                remaining.waiting.push(format!("{name} ({})", wait.stored_text(self.context)))
             }
             _ if counts_as_started => remaining.waiting.push(name.to_string()),
             (phase, _) => remaining.waiting.push(format!("{name} ({})", phase.shown())),

@@ -33,17 +33,13 @@ fn due(state: &State) -> Option<Timestamp> {
 
 /// The failure text for a request that was interrupted by `belay disarm`. The host may still go down, because a fence
 /// agent may have sent its command or the host's watchdog may be about to expire.
-fn describe_disarmed(state: &State) -> String {
-    let warns = state.protocol().has(FeatureGate::AvertedFencingSaysWhy);
-    let warning = if warns { "; it may still go off if its fencing had begun" } else { "" };
-    format!("the cluster was disarmed meanwhile{warning}")
-}
+const DISARMED: &str = "the cluster was disarmed meanwhile; it may still go off if its fencing had begun";
 
 /// The result of the request to fence `node`. `None` while it is still in progress.
 fn end(state: &State, node: NodeId) -> Option<FenceEnd> {
     let (victim, until) = (state.fencing().victim(node), state.fencing().leaves_ring_until(node));
     let failure = victim.and_then(|victim| victim.last_failure.clone());
-    let failure = failure.or_else(|| state.disarmed().map(|_| describe_disarmed(state)));
+    let failure = failure.or_else(|| state.disarmed().map(|_| DISARMED.to_owned()));
     match (state.overview().membership.node_state(node), failure, until) {
         (Some(NodeState::Down(proof)), ..) => Some(FenceEnd::Down(proof.clone())),
         (_, Some(failure), _) => Some(FenceEnd::Failed(failure)),

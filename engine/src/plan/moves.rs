@@ -33,11 +33,11 @@ use crate::reason::{MoveBlocker, StartBlocker};
 use crate::state::State;
 use crate::state::context::Context;
 use crate::state::decision::{Cause, Decision, ServiceOrder, StopReason};
-use crate::state::legacy_text;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::{PlacementAttempts, ServiceRecord};
 use crate::state::services::stored_reasons::MoveWait;
 use crate::state::services::{Changes, IndexKey};
+use crate::state::stored_text;
 use belay_proto::guest::Doubt;
 use belay_proto::history::EventId;
 use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
@@ -301,7 +301,7 @@ fn next_step(
         Ok(busy) => MoveWait::turn(overview.context, MoveBlocker::Slot(busy)),
         // An administrator is waiting for the answer, so fail the request instead of queueing it indefinitely.
         Err(NoTarget::Wait(code, reason)) if wanted.why == MoveReason::Asked => {
-            return Some(ServiceOrder::DropMove(Some((code, legacy_text::of_move(overview.context, &reason)))));
+            return Some(ServiceOrder::DropMove(Some((code, stored_text::of_move(overview.context, &reason)))));
         }
         Err(NoTarget::Wait(Code::Again, reason)) => MoveWait::turn(overview.context, reason),
         Err(NoTarget::Wait(_, reason)) => MoveWait::blocked(overview.context, reason),

@@ -1,10 +1,9 @@
 //! Why a service waits, what is wrong with it, and what an event says, as data.
 //!
-//! The replicated state is hashed, so all members must write the same bytes. A sentence in the state could therefore
-//! be reworded only behind a feature gate. So the state records the facts in these types, and `show/reasons.rs` words
-//! them when somebody asks. That wording can change in any release.
+//! The state records the facts in these types, and `show/reasons.rs` words them when somebody asks. So plans can compare
+//! reasons without reading sentences, and the wording can change in any release.
 //!
-//! Releases before 0.4 stored sentences. `state/legacy_text.rs` still writes those while such a release is a member.
+//! An old store may have a sentence from `state/stored_text.rs` in place of the facts.
 
 mod event;
 mod routine;

@@ -1,7 +1,4 @@
 //! The facts of the events of a failover, a migration, a reboot and a change of the configuration.
-//!
-//! Releases before 0.5 know these events too, but as sentences. While such a release is a member, the journal stores the
-//! sentence from `state/legacy_text.rs` in the replicated state, and only the host's own history gets today's wording.
 
 use super::{EventDetail, EventText};
 use belay_proto::ring::RingId;

@@ -16,7 +16,7 @@ pub enum VmFault {
     MigratedByHand,
     /// It has disappeared from its owner, and is being located.
     Missing,
-    /// A legacy text that only another version writes.
+    /// A stored text that only another version writes.
     Other(String),
 }
 

@@ -1,12 +1,12 @@
 //! Words the reasons that the state has as data. No snapshot contains these sentences, so they can be reworded freely.
 //!
-//! A reason whose legacy text is clear enough is shown in that text. To reword it, give it an arm of its own here.
+//! A reason whose stored text is clear enough is shown in that text. To reword it, give it an arm of its own here.
 
 use crate::reason::{MoveBlocker, StartBlocker, Stored, VmFault, WaitReason};
 use crate::state::context::Context;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_reasons::{MoveWait, StartWait};
-use crate::state::{State, legacy_text};
+use crate::state::{State, stored_text};
 use belay_proto::NodeId;
 use belay_proto::text::command;
 
@@ -53,7 +53,7 @@ pub(super) fn wait(context: &Context, reason: &WaitReason) -> String {
             "the other host may have started it meanwhile, so that host must return or be fenced first".to_owned()
         }
         WaitReason::StartsFailed(error) => format!("no host could start it, and Belay keeps retrying: {error}"),
-        WaitReason::Disarmed(_) | WaitReason::StaysFailed { .. } => legacy_text::of_wait(context, reason),
+        WaitReason::Disarmed(_) | WaitReason::StaysFailed { .. } => stored_text::of_wait(context, reason),
     }
 }
 
@@ -122,7 +122,7 @@ fn start_blocker(context: &Context, blocker: &StartBlocker, details: Option<&str
         | StartBlocker::Memory(_)
         | StartBlocker::Cpus(_)
         | StartBlocker::NoRoom
-        | StartBlocker::Renamed { .. } => legacy_text::of_blocker(context, blocker, None),
+        | StartBlocker::Renamed { .. } => stored_text::of_blocker(context, blocker, None),
     };
     match details {
         Some(details) => format!("{summary}: {details}"),
@@ -148,7 +148,7 @@ fn move_blocker(context: &Context, blocker: &MoveBlocker) -> String {
         | MoveBlocker::Cpus(_)
         | MoveBlocker::Failed(_)
         | MoveBlocker::StorageHangs(_)
-        | MoveBlocker::QemuHangs => legacy_text::of_move(context, blocker),
+        | MoveBlocker::QemuHangs => stored_text::of_move(context, blocker),
     }
 }
 
@@ -161,7 +161,7 @@ pub(super) fn fault(fault: &VmFault) -> String {
             "it has disappeared from its host, and Belay is checking whether it is running on another one".to_owned()
         }
         VmFault::Paused(_) | VmFault::IoError(_) | VmFault::Unknown(_) | VmFault::Other(_) => {
-            legacy_text::of_fault(fault)
+            stored_text::of_fault(fault)
         }
     }
 }

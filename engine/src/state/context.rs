@@ -212,15 +212,7 @@ impl Context {
 
     /// Records a step of a fencing. It is only a notice if an administrator has asked for that fencing.
     pub(super) fn note_step(&mut self, event: RecordedEvent, is_requested: bool, cause: Option<EventId>) -> EventId {
-        self.note(if is_requested { self.as_requested(event) } else { event }, cause)
-    }
-
-    /// What an administrator has asked for is no failure, and so only a notice.
-    pub(super) fn as_requested(&self, mut event: RecordedEvent) -> RecordedEvent {
-        if self.has(FeatureGate::RequestsAreNoFailures) {
-            event.severity = belay_proto::history::Severity::Notice;
-        }
-        event
+        self.note(if is_requested { event.requested() } else { event }, cause)
     }
 }
 

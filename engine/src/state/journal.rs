@@ -3,8 +3,7 @@
 //! Each event can name the event that caused it. Each service also keeps its own copy of the chain of causes that led
 //! to its current state, so that `belay why` can print it after those events have left the general history.
 
-use super::legacy_text;
-use crate::reason::{EventDetail, EventText};
+use crate::reason::EventText;
 use belay_proto::history::{EventId, EventKind, EventName, Severity, SubjectState};
 use belay_proto::{Index, NodeId, Protocol, ServiceName, Timestamp};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -50,6 +49,13 @@ pub struct RecordedEvent {
     pub cause: Option<EventId>,
 }
 
+impl RecordedEvent {
+    /// What an administrator has asked for is no failure, and so only a notice.
+    pub(super) fn requested(self) -> Self {
+        Self { severity: Severity::Notice, ..self }
+    }
+}
+
 /// A command can still read the snapshot of a newer daemon, which may have names that it does not know.
 fn name_if_known<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<EventName>, D::Error> {
     Ok(Option::<String>::deserialize(deserializer)?.and_then(|word| EventName::from_word(&word)))
@@ -84,12 +90,7 @@ impl From<Option<EventId>> for Cause {
 }
 
 /// A new event. The journal fills in its id, time and cause.
-///
-/// An event whose name is newer than release 0.3 must have an [`EventDetail`], so that it
-/// can be reworded.
 pub(crate) fn event(name: EventName, text: impl Into<EventText>) -> RecordedEvent {
-    let text = text.into();
-    debug_assert!(Protocol::V0_3.carries(&name) || matches!(text, EventText::Data { .. }), "{name:?} has a sentence");
     RecordedEvent {
         id: EventId { index: Index(0), part: 0 },
         time: Timestamp(0),
@@ -99,7 +100,7 @@ pub(crate) fn event(name: EventName, text: impl Into<EventText>) -> RecordedEven
         node: None,
         service: None,
         state: None,
-        text,
+        text: text.into(),
         cause: None,
     }
 }
@@ -136,7 +137,8 @@ impl PartialEq for Journal {
 impl Journal {
     /// Begins an entry.
     pub(super) fn open(&mut self, index: Index, time: Timestamp, protocol: Protocol) {
-        self.protocol = protocol;
+        // The state of an outdated store is raised before any other host sees it.
+        self.protocol = protocol.max(Protocol::RELEASED);
         self.index = index;
         self.time = time;
         self.events.clear();
@@ -205,16 +207,10 @@ impl Journal {
         id
     }
 
-    /// The copy of an event for the replicated state. It has only what all members know, because their states must hash
-    /// the same. Each host's local history keeps a newer name or wording.
+    /// The copy of an event for the replicated state, which has only a name that all members know. Each host's local
+    /// history keeps a newer one.
     fn copy_for_state(&self, event: &RecordedEvent) -> RecordedEvent {
-        let mut copy = RecordedEvent { name: event.name.filter(|name| self.protocol.carries(name)), ..event.clone() };
-        if let EventText::Data { data: data @ EventDetail::Routine(routine) } = &event.text
-            && !self.protocol.carries(data)
-        {
-            copy.text = legacy_text::of_event(routine).into();
-        }
-        copy
+        RecordedEvent { name: event.name.filter(|name| self.protocol.carries(name)), ..event.clone() }
     }
 
     fn get(&self, id: EventId) -> Option<&RecordedEvent> {

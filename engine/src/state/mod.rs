@@ -49,7 +49,6 @@ pub mod guard;
 pub mod hanging_storage;
 pub mod journal;
 mod key_rotation;
-pub(crate) mod legacy_text;
 pub(crate) mod local_state;
 pub(crate) mod loss;
 pub mod membership;
@@ -63,6 +62,7 @@ pub mod services;
 pub(crate) mod shutdown;
 pub mod snapshot;
 mod split;
+pub(crate) mod stored_text;
 mod switches;
 #[cfg(test)]
 mod two_hosts;

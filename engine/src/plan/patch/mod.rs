@@ -251,7 +251,7 @@ impl<'a> HostUpdate<'a> {
             || record.moves.retry_at.is_none() && self.state.protocol().has(FeatureGate::PatchWaitsForRestartedVms);
         let has_no_host = has_no_next_round && self.has_lasted(SETTLES_WITHIN) && self.migrating().next().is_none();
         (has_no_host || record.moves.rounds >= FAILED_ROUNDS)
-            .then(|| format!("{name}: {}", wait.legacy_text(self.state.overview().context)))
+            .then(|| format!("{name}: {}", wait.stored_text(self.state.overview().context)))
     }
 
     /// Handles the VMs that the drain cannot migrate: with `--restart-vms` it shuts them down, and otherwise it pauses

@@ -11,7 +11,7 @@
 
 use super::{HostUpdate, SETTLES_WITHIN, StepResult, pause_for, wait_for};
 use crate::life::{Phase, StartWhen};
-use crate::state::legacy_text;
+use crate::state::stored_text;
 use belay_proto::{FeatureGate, ServiceName, Span, Timestamp};
 
 /// The time that a restarted VM gets on top of `--watch` to start and to pass its `status_program`.
@@ -101,10 +101,10 @@ impl<'a> HostUpdate<'a> {
         let why = match record.phase.owner() {
             Some(_) if record.hang().is_some() => "it hangs, or fails its status_program".to_owned(),
             Some(owner) if record.phase.serves() => {
-                record.fault().map(legacy_text::of_fault).or_else(|| self.offline_reason(owner))?
+                record.fault().map(stored_text::of_fault).or_else(|| self.offline_reason(owner))?
             }
             _ => match &record.waiting {
-                Some(wait) => wait.legacy_text(self.state.overview().context),
+                Some(wait) => wait.stored_text(self.state.overview().context),
                 None => format!("it is {}", record.phase.shown()),
             },
         };

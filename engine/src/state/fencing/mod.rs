@@ -509,9 +509,7 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
         format!("method {} ({})", method.name, devices.join(", "))
     });
     let reset = membership.get(node).and_then(watchdog::reset_within);
-    // The text is part of the replicated state, and members of earlier releases do not round.
-    let shown = |within: Span| if context.has(FeatureGate::LostHostsGetTime) { within.rounded_up() } else { within };
-    let reset = reset.map(|within| format!("its own watchdog resets it within {}", shown(within)));
+    let reset = reset.map(|within| format!("its own watchdog resets it within {}", within.rounded_up()));
     words.chain(reset).collect::<Vec<_>>().join(", then ")
 }
 

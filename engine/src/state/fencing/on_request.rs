@@ -236,11 +236,10 @@ impl State {
             FenceEnd::HitOthers(lost) => {
                 (Code::Failure, self.fencing.hit_another_host(&self.context, &self.membership, node, &lost))
             }
-            FenceEnd::CameBack if self.context.has(FeatureGate::AvertedFencingSaysWhy) => (
+            FenceEnd::CameBack => (
                 Code::Again,
                 format!("{name} came back before it was fenced; it may still go off if a fence agent had just begun"),
             ),
-            FenceEnd::CameBack => (Code::Again, format!("{name} came back before it was fenced")),
         };
         let (happened, what) = match asked.request {
             Some(_) => (EventName::RequestedFencingFailed, "was not fenced"),

@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::journal::node_event;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{Code, FeatureGate, NodeId, RequestId};
+use belay_proto::{Code, NodeId, RequestId};
 
 impl State {
     /// Applies the outcome of a member's attempt to unfence itself. Returns `false` if `number` is not such an attempt.
@@ -24,8 +24,7 @@ impl State {
         super::wrong_devices::note_not_hit(&mut self.fencing, &self.membership, node);
         // After a failed attempt to fence a member for a fault, the member counts as lost until its next entry. It was
         // never away, so the event should not say that it is back.
-        let has_stayed = self.context.has(FeatureGate::AvertedFencingSaysWhy)
-            && self.membership.get(node).is_some_and(|it| it.spared_until > Some(self.context.time));
+        let has_stayed = self.membership.get(node).is_some_and(|it| it.spared_until > Some(self.context.time));
         if self.fencing.cancel(&mut self.context, node, event, !has_stayed) {
             self.membership.doubt_storage(&mut self.context, node);
             self.membership.delay_unfencing(&self.context, node);

@@ -14,7 +14,7 @@ use crate::state::journal::node_event;
 use belay_proto::history::EventName;
 use belay_proto::kinds::Kinds;
 use belay_proto::patch::PatchStep;
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, RequestId};
+use belay_proto::{Code, NodeId, NodeMode, RequestId};
 
 impl State {
     /// An administrator changes the mode of a host.
@@ -33,11 +33,9 @@ impl State {
             self.answer(&former, Code::Again, "superseded by a later request");
         }
         let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
-        let text = if mode == before && self.context.has(FeatureGate::ReturningVmsAreCounted) {
+        let text = if mode == before {
             let within = if mode == NodeMode::Active { "" } else { "in " };
             format!("{name} stays {within}{}, as {by} asked{because}", mode.word())
-        } else if mode == before {
-            format!("{by} asked for {name} to be {}, which it is{because}", mode.word())
         } else {
             format!("{name} is {} by {by}{because}", mode.verb())
         };
@@ -50,13 +48,11 @@ impl State {
     }
 
     fn returning_to(&self, node: NodeId) -> String {
-        let is_exact = self.context.has(FeatureGate::ReturningVmsAreCounted);
         let its = self.services.iter().filter(|(_, record)| record.home == Some(node));
-        let away = its.filter(|(_, record)| !is_exact || record.phase.owner().is_some_and(|owner| owner != node));
+        let away = its.filter(|(_, record)| record.phase.owner().is_some_and(|owner| owner != node));
         let kinds = Kinds::of(away.map(|(name, _)| name));
         match kinds.total() {
             0 => String::new(),
-            count if !is_exact => format!("{count} VMs are brought back"),
             1 => format!("{} returns", kinds.counted()),
             _ => format!("{} return", kinds.counted()),
         }

@@ -148,8 +148,7 @@ impl ManagedService<'_> {
         self.count_crash();
         let pauses = self.needs_pause(owner);
         let in_place = matches!(decision, RecoveryAction::Restart(_)) && may_stay && !pauses;
-        let has_singular = self.context.has(FeatureGate::RecoveriesAreExplained);
-        self.transition(&Event::Died { decision, policy: &policy, in_place, has_singular }, Cause::Before);
+        self.transition(&Event::Died { decision, policy: &policy, in_place }, Cause::Before);
         self.record.attempts = match decision {
             RecoveryAction::Restart(_) if !in_place => {
                 PlacementAttempts { prefer: Some(owner), ..PlacementAttempts::default() }

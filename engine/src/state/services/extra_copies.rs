@@ -180,7 +180,7 @@ impl ManagedService<'_> {
         let mut found = node_event(EventName::CopyFound, from, text);
         // This is what adding a running VM with `autostart="0"` leads to, and nothing suggests a second copy.
         let is_only_copy = self.record.last_owner.is_none() && self.record.extra_copies.len() == 1;
-        if is_only_copy && self.context.has(FeatureGate::RequestsAreNoFailures) {
+        if is_only_copy {
             found.severity = Severity::Warning;
         }
         self.context.journal.note_service(self.name, &mut self.record.cause_chain, found, Cause::Before);

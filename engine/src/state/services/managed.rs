@@ -8,11 +8,11 @@ use crate::mutant::{self, Mutant};
 use crate::overview::Overview;
 use crate::reason::{EventDetail, EventText, VmFault, WaitReason};
 use crate::state::context::Context;
+use crate::state::failed_starts;
 use crate::state::journal::{Cause, RecordedEvent, event};
 use crate::state::membership::Membership;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use crate::state::{failed_starts, legacy_text};
 use belay_proto::history::EventName;
 use belay_proto::{Code, FeatureGate, NodeId, ServiceName};
 
@@ -60,15 +60,7 @@ impl ManagedService<'_> {
 
     /// Records the event that the service begins to wait.
     pub(super) fn note_wait(&mut self, happened: EventName, reason: &WaitReason, cause: Cause) {
-        let text = match reason {
-            _ if self.context.has(FeatureGate::ReasonsAreData) => EventDetail::Waits(reason.clone()).into(),
-            // Older protocols hash this sentence, so it must never be reworded.
-            WaitReason::Blocked { .. } => {
-                EventText::Text(format!("cannot be started: {}", legacy_text::of_wait(self.context, reason)))
-            }
-            _ => EventText::Text(legacy_text::of_wait(self.context, reason)),
-        };
-        self.note(happened, text, cause);
+        self.note(happened, EventDetail::Waits(reason.clone()), cause);
     }
 
     pub(super) fn set_fault(&mut self, fault: Option<VmFault>) {

@@ -109,11 +109,7 @@ impl ManagedService<'_> {
     pub(super) fn migration_ended(&mut self, ok: bool, reason: &str) {
         let Phase::Migrating { from, to, stage: MigrationStage::Moving } = self.record.phase else { return };
         if !ok {
-            let text = if self.context.has(FeatureGate::ReturningVmsAreCounted) {
-                format!("failed to migrate to {}: {reason}", self.host_name(to))
-            } else {
-                format!("the migration to {} failed: {reason}", self.host_name(to))
-            };
+            let text = format!("failed to migrate to {}: {reason}", self.host_name(to));
             self.note(EventName::MigrationFailed, text, Cause::Before);
             self.record.attempts.last_failure = Some(reason.to_owned());
         }

@@ -39,11 +39,7 @@ impl ManagedService<'_> {
         let (host_name, policy) = (self.host_name(owner), self.context.policy(self.name).cloned().unwrap_or_default());
         self.count_crash();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(
-            EventName::RecoveryDecided,
-            decision.describe(&policy, &host_name, self.context.has(FeatureGate::RecoveriesAreExplained)),
-            Cause::Before,
-        );
+        self.note(EventName::RecoveryDecided, decision.describe(&policy, &host_name), Cause::Before);
         let then = match decision {
             RecoveryAction::Restart(_) if restarted => {
                 // The guest has already restarted. Advance the epoch, so that a duplicate report is not counted again.

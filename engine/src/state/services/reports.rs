@@ -14,7 +14,6 @@ use crate::reason::VmFault;
 use crate::reason::WaitReason;
 use crate::reason::{EventDetail, EventText};
 use crate::state::journal::Cause;
-use crate::state::legacy_text;
 use crate::state::membership::record::{NodeState, ReadyFor};
 use belay_proto::entry::{GoneReason, Observation, WorkOutcome};
 use belay_proto::history::EventName;
@@ -306,13 +305,7 @@ impl ManagedService<'_> {
         // It is no cause for concern if an administrator or the guest itself asked for the pause.
         let is_wanted = self.record.guest_pause().is_some_and(GuestPause::is_wanted);
         let happened = if is_wanted { EventName::Paused } else { EventName::Troubled };
-        let text = if self.context.has(FeatureGate::ReasonsAreData) {
-            EventDetail::Fault { host: host_name.to_owned(), fault }.into()
-        } else {
-            // Older protocols hash this sentence, so it must never be reworded.
-            EventText::Text(format!("on {host_name}: {}", legacy_text::of_fault(&fault)))
-        };
-        self.observe(from, happened, text, Cause::Before);
+        self.observe(from, happened, EventDetail::Fault { host: host_name.to_owned(), fault }, Cause::Before);
     }
 
     /// The service is absent from a host's inventory.

@@ -17,7 +17,7 @@ use crate::life::{AfterStop, Event, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::journal::Cause;
 use belay_proto::history::EventName;
-use belay_proto::{Code, FeatureGate, NodeId, ServiceName, Timestamp};
+use belay_proto::{Code, NodeId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,11 +147,7 @@ impl ManagedService<'_> {
         self.count_crash();
         let policy = self.context.policy(self.name).cloned().unwrap_or_default();
         let decision = recovery::decide(&policy, &mut self.record.restarts, self.context.time);
-        self.note(
-            EventName::RecoveryDecided,
-            decision.describe(&policy, &host_name, self.context.has(FeatureGate::RecoveriesAreExplained)),
-            Cause::Before,
-        );
+        self.note(EventName::RecoveryDecided, decision.describe(&policy, &host_name), Cause::Before);
         self.begin_stop(match decision {
             RecoveryAction::Restart(_) => AfterStop::Start { prefer: Some(owner), avoid: None },
             RecoveryAction::RelocateExceeded | RecoveryAction::Relocate => {

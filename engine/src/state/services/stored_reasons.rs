@@ -1,11 +1,11 @@
-//! The forms in which a service's record has its reasons: as data, or as the legacy text that older members expect.
+//! The forms in which a service's record has its reasons: as data, or as the text that an old store has.
 //!
 //! The protocol that is active when a reason is recorded decides its form. The form then stays until the reason is
 //! replaced, so that a snapshot is written again exactly as it was read.
 
 use crate::reason::{MoveBlocker, StartBlocker, Stored, VmFault, WaitReason};
 use crate::state::context::Context;
-use crate::state::legacy_text;
+use crate::state::stored_text;
 use belay_proto::{FeatureGate, Protocol, Since};
 use serde::{Deserialize, Serialize};
 
@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum StartWait {
-    /// The legacy text.
+    /// The stored text.
     Text(String),
     /// A start blocker, as protocols 9 to 12 have it.
     For {
         /// The blocker.
         #[serde(rename = "hindrance")]
         blocker: StartBlocker,
-        /// Its legacy text.
+        /// Its stored text.
         text: String,
     },
     /// The reason as data.
@@ -35,7 +35,7 @@ impl StartWait {
         if context.has(FeatureGate::ReasonsAreData) {
             return Self::Data { data };
         }
-        let text = legacy_text::of_wait(context, &data);
+        let text = stored_text::of_wait(context, &data);
         match data {
             WaitReason::Blocked { blocker, .. } if context.protocol.carries(&blocker) => Self::For { blocker, text },
             _ => Self::Text(text),
@@ -55,13 +55,13 @@ impl StartWait {
         let Self::Text(text) = self else { return self.blocker() == Some(blocker) };
         // Members with an older protocol have only the text, and compare the part before the details. All members must
         // reach the same result.
-        text.split(": ").next() == legacy_text::of_blocker(context, blocker, None).split(": ").next()
+        text.split(": ").next() == stored_text::of_blocker(context, blocker, None).split(": ").next()
     }
 
-    pub(crate) fn legacy_text(&self, context: &Context) -> String {
+    pub(crate) fn stored_text(&self, context: &Context) -> String {
         match self {
             Self::Text(text) | Self::For { text, .. } => text.clone(),
-            Self::Data { data } => legacy_text::of_wait(context, data),
+            Self::Data { data } => stored_text::of_wait(context, data),
         }
     }
 }
@@ -98,7 +98,7 @@ impl MoveWait {
         if context.has(FeatureGate::ReasonsAreData) {
             Stored::Data { data }
         } else {
-            Stored::Text(legacy_text::of_move(context, &data))
+            Stored::Text(stored_text::of_move(context, &data))
         }
     }
 
@@ -107,15 +107,15 @@ impl MoveWait {
         blocker
     }
 
-    pub(crate) fn legacy_text(&self, context: &Context) -> String {
+    pub(crate) fn stored_text(&self, context: &Context) -> String {
         match self.blocker() {
             Stored::Text(text) => text.clone(),
-            Stored::Data { data } => legacy_text::of_move(context, data),
+            Stored::Data { data } => stored_text::of_move(context, data),
         }
     }
 }
 
-/// A fault of a service. Decisions depend on it, so its legacy text is parsed when a snapshot is read.
+/// A fault of a service. Decisions depend on it, so its stored text is parsed when a snapshot is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored<VmFault>", into = "Stored<VmFault>")]
 pub struct StoredFault {
@@ -136,7 +136,7 @@ impl StoredFault {
 impl From<Stored<VmFault>> for StoredFault {
     fn from(stored: Stored<VmFault>) -> Self {
         match stored {
-            Stored::Text(text) => Self { fault: legacy_text::parse_fault(text), is_data: false },
+            Stored::Text(text) => Self { fault: stored_text::parse_fault(text), is_data: false },
             Stored::Data { data } => Self { fault: data, is_data: true },
         }
     }
@@ -144,7 +144,7 @@ impl From<Stored<VmFault>> for StoredFault {
 
 impl From<StoredFault> for Stored<VmFault> {
     fn from(StoredFault { fault, is_data }: StoredFault) -> Self {
-        if is_data { Self::Data { data: fault } } else { Self::Text(legacy_text::of_fault(&fault)) }
+        if is_data { Self::Data { data: fault } } else { Self::Text(stored_text::of_fault(&fault)) }
     }
 }
 

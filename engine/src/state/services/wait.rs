@@ -2,8 +2,8 @@
 
 use crate::reason::{MoveBlocker, StartBlocker, WaitReason};
 use crate::state::context::Context;
-use crate::state::legacy_text;
 use crate::state::requests::Refusal;
+use crate::state::stored_text;
 use belay_proto::{Code, Span};
 
 /// Before protocol 15, the first start of a service waited only this long for a host that had never reported what it runs.
@@ -32,9 +32,9 @@ impl CannotStart {
         (self.code, self.describe(context))
     }
 
-    /// The legacy text, for answers to requests and other texts that the state keeps.
+    /// The stored text, for answers to requests and other texts that the state keeps.
     pub(crate) fn describe(&self, context: &Context) -> String {
-        legacy_text::of_blocker(context, &self.reason, self.details.as_deref())
+        stored_text::of_blocker(context, &self.reason, self.details.as_deref())
     }
 }
 

@@ -67,7 +67,7 @@ impl ManagedService<'_> {
     /// refusal keeps the code of a lost host, which scripts rely on.
     pub(super) fn advice_for_stopped_daemon(&self, owner: NodeId) -> Option<String> {
         let has_left = matches!(self.membership.node_state(owner), Some(NodeState::Left { .. }));
-        (has_left && self.context.has(FeatureGate::StoppedDaemonsAreNamed)).then(|| {
+        has_left.then(|| {
             format!("belayd is stopped on its host {}; run there: systemctl start belayd", self.host_name(owner))
         })
     }

@@ -1,8 +1,7 @@
-//! The sentences that earlier releases stored in place of the data in [`crate::reason`].
+//! The sentences for the data in [`crate::reason`] that the state itself can contain.
 //!
-//! **These texts are a format. Never reword them**, but change those in `show/` instead. Members write them while an
-//! older release is in the cluster, and must then reach the same hash as that release. Answers to requests, and events
-//! that have no [`EventDetail`](crate::reason::EventDetail) yet, quote them under every protocol.
+//! **These texts are a format. Never reword them**, but change those in `show/` instead. Old stores have them in place of
+//! that data, and the records of drains and rolling updates quote them under every protocol.
 
 use super::context::Context;
 use super::loss::UNKNOWN;
@@ -10,78 +9,9 @@ use super::services::wait::NEW_HOST_TIMEOUT;
 use super::shutdown::GOES_DOWN;
 use super::switches::LOCKED;
 use crate::life::moved_away;
-use crate::reason::{Absence, FenceMeans, FenceWait, MoveBlocker, RoutineEvent, StartBlocker, VmFault, WaitReason};
+use crate::reason::{MoveBlocker, StartBlocker, VmFault, WaitReason};
 use belay_proto::text::clean;
-use belay_proto::{FeatureGate, NodeId, Span};
-
-pub(super) fn of_event(event: &RoutineEvent) -> String {
-    match event {
-        RoutineEvent::Quorate { members, by_witness, ring, term } => {
-            let vote = if *by_witness { " and the witness's vote" } else { "" };
-            format!("quorate with {}{vote} (ring {ring}, term {term})", members.join(", "))
-        }
-        RoutineEvent::HostShutsDown { host } => format!("{host} is shutting down; its VMs leave it first"),
-        RoutineEvent::HostLeft { host } => format!("{host} left; no VM runs there"),
-        RoutineEvent::HostLost { host, .. } => format!("{host} is lost; its VMs may still run"),
-        RoutineEvent::HostExcluded { host } => {
-            format!("{host} does not count as a member any more, because it is to be fenced")
-        }
-        RoutineEvent::FencingDecided { host, absence, wait } => {
-            let why = match absence {
-                Absence::DaemonStillSilent => "its daemon has not answered again yet",
-                Absence::DaemonGone => "its daemon is gone",
-                Absence::LeftWithLocks => "its lock manager did not stop before it left",
-                Absence::LeftWithVms => "it left with its VMs running",
-                Absence::Vanished => "it disappeared without announcing that it leaves",
-            };
-            format!("{host} is to be fenced {}: {why}", of_fence_wait(*wait))
-        }
-        RoutineEvent::HostFenced { host, by, means, took } => match means {
-            FenceMeans::Method(method) => {
-                format!("{host} is fenced: {by} confirmed it by method {method}, {took} after it was lost")
-            }
-            FenceMeans::FoundOff(method) => {
-                format!("{host} is off: {by} read it from the devices of method {method}, {took} after it was lost")
-            }
-            FenceMeans::Watchdog => {
-                format!("{host} has been reset by its own watchdog: {by} waited for it until {took} after the loss")
-            }
-            FenceMeans::Blocklist => {
-                format!("{host} is fenced: {by} confirmed that it is on Ceph's blocklist, {took} after it was lost")
-            }
-        },
-        RoutineEvent::MigrationSwitched { to, throttle_percent: throttle, pause } => {
-            let slowed = if *throttle > 0 { format!("was slowed by {throttle} %, and ") } else { String::new() };
-            format!("its memory has reached {to}; the guest {slowed}stood still for {pause}")
-        }
-        RoutineEvent::RunsUnprotected { host } => {
-            format!("a copy runs on {host} though it should not; it is left alone")
-        }
-        RoutineEvent::ConfigActive { cluster, version } => {
-            format!("configuration version {version} of cluster {cluster} is in force")
-        }
-        RoutineEvent::DefinitionActive { version, by } => {
-            format!("version {version} of its definition is in force, from {by}")
-        }
-        RoutineEvent::ProtocolActive(protocol) => format!("all hosts are upgraded: protocol {protocol} is in force"),
-    }
-}
-
-fn of_fence_wait(wait: FenceWait) -> String {
-    match wait {
-        FenceWait::Delay(Span::ZERO) => "now".to_owned(),
-        FenceWait::Delay(delay) => format!("in {delay}, unless it comes back"),
-        FenceWait::Grace(grace) => format!("in {grace}, unless it comes back or is found off"),
-        FenceWait::ByHeartbeat { silent: Span::ZERO, writing } => {
-            format!("now, or in {writing} if it still writes to the storage")
-        }
-        FenceWait::ByHeartbeat { silent, writing } => {
-            format!(
-                "in {silent}, or in {writing} if it still writes to the storage, unless it comes back or is found off"
-            )
-        }
-    }
-}
+use belay_proto::{FeatureGate, NodeId};
 
 pub(crate) fn of_blocker(context: &Context, blocker: &StartBlocker, details: Option<&str>) -> String {
     let name = |id: &NodeId| context.node_name(*id);
