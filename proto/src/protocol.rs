@@ -80,11 +80,18 @@ impl Protocol {
         needed <= self
     }
 
-    /// Whether this feature gate is open in this protocol.
+    /// Whether this protocol has a behaviour.
     #[must_use]
-    pub fn has(self, rule: crate::FeatureGate) -> bool {
-        self.includes(rule.protocol())
+    pub fn has(self, gate: impl Gate) -> bool {
+        gate.holds_in(self)
     }
+}
+
+/// A behaviour that only some protocols have: a [`FeatureGate`](crate::FeatureGate) or a
+/// [`ReplayRule`](crate::ReplayRule).
+pub trait Gate {
+    /// Whether this protocol has it.
+    fn holds_in(self, protocol: Protocol) -> bool;
 }
 
 impl fmt::Display for Protocol {

@@ -68,7 +68,7 @@ use crate::reading::Reading;
 use crate::source::Source;
 pub use agents::{FenceAgent, parameters_of_metadata};
 pub use attribute::Attribute;
-use belay_proto::{FeatureGate, Protocol};
+use belay_proto::{Protocol, ReplayRule};
 use fields::Model;
 use findings::Findings;
 pub use relax_ng::relax_ng;
@@ -96,7 +96,7 @@ pub fn read(file_name: &str, text: &str) -> Reading {
     read_for(Protocol::NEWEST, file_name, text)
 }
 
-/// Reads a configuration as a cluster with this protocol does. Without the feature gate [`FeatureGate::ServicesRun`],
+/// Reads a configuration as a cluster with this protocol does. Without the feature gate [`ReplayRule::ServicesRun`],
 /// `<service>` is ignored.
 #[must_use]
 pub fn read_for(protocol: Protocol, file_name: &str, text: &str) -> Reading {
@@ -208,7 +208,7 @@ fn cluster(root: Xml<'_>, protocol: Protocol, findings: &mut Findings<'_>) -> Cl
         placement,
         services,
         notifications: notifications::read(notifications, findings),
-        resources_have_passwords: protocol.has(FeatureGate::ServicesRun) && services::have_passwords(&rm),
+        resources_have_passwords: protocol.has(ReplayRule::ServicesRun) && services::have_passwords(&rm),
         ..Cluster::default()
     };
     rm.iter().for_each(|rm| cluster.read_all(&mut Values::of(*rm, findings)));

@@ -95,7 +95,7 @@ fn number(row: &Attribute, value: Value<'_>, findings: &mut Findings<'_>) -> Opt
         Kind::Memory(likely) => return memory(value, likely, findings),
         _ => return None,
     };
-    let may_have_sign = row.name.ends_with("_percent") && findings.in_force.has(FeatureGate::PercentSignsAreRead);
+    let may_have_sign = row.name.ends_with("_percent");
     let percentage = if may_have_sign { value.value.trim().strip_suffix('%') } else { None };
     let digits = percentage.unwrap_or(value.value).trim();
     let number = digits.parse().ok().filter(|number| (low..=high).contains(number));

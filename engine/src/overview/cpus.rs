@@ -9,7 +9,7 @@ use crate::state::services::guest_cpu::GuestCpu;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::Policy;
 use belay_proto::cpu::Cpu;
-use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName};
+use belay_proto::{NodeId, NodeMode, ReplayRule, ServiceName};
 use std::sync::Arc;
 
 impl<'a> Overview<'a> {
@@ -21,7 +21,7 @@ impl<'a> Overview<'a> {
     }
 
     pub(super) fn cpu_comparison(self) -> CpuComparison {
-        if self.context.has(FeatureGate::OnlyHardwareOfCpusCounts) {
+        if self.context.has(ReplayRule::OnlyHardwareOfCpusCounts) {
             CpuComparison::Hardware
         } else {
             CpuComparison::All

@@ -15,7 +15,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::CannotStart;
 use belay_config::model::{DependMode, Policy};
-use belay_proto::{Code, FeatureGate, NodeId, ServiceName};
+use belay_proto::{Code, NodeId, ReplayRule, ServiceName};
 
 impl<'a> Overview<'a> {
     /// Why a service cannot start yet because of its dependency. `None` if the dependency is satisfied.
@@ -53,12 +53,12 @@ impl<'a> Overview<'a> {
         // A dependency that is starting is normally a short wait (`Code::Again`). But if its host has no daemon or an
         // unresponsive hypervisor, the start may not complete for a long time.
         let is_present =
-            |owner| self.membership.is_present(owner) || !self.context.has(FeatureGate::DependantsMindAbsentHosts);
+            |owner| self.membership.is_present(owner) || !self.context.has(ReplayRule::DependantsMindAbsentHosts);
         let answers = |owner| {
             is_present(owner) && self.membership.get(owner).is_some_and(|node| node.hypervisor_error().is_none())
         };
         let is_soon = matches!(phase, Phase::Starting { .. })
-            && (phase.owner().is_some_and(answers) || !self.context.has(FeatureGate::DependantsMindHypervisors));
+            && (phase.owner().is_some_and(answers) || !self.context.has(ReplayRule::DependantsMindHypervisors));
         let code = if is_soon { Code::Again } else { Code::Depend };
         Some(CannotStart::new(code, blocker))
     }

@@ -7,7 +7,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::CannotStart;
 use belay_config::model::Policy;
 use belay_proto::control::HostVerdict;
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName};
+use belay_proto::{Code, NodeId, NodeMode, ReplayRule, ServiceName};
 
 /// The maximum number of hosts that one message lists.
 const NAMED: usize = 8;
@@ -217,7 +217,7 @@ impl<'a> Overview<'a> {
             Obstacle::Mode(mode) if input.obstacle_if_available(wanted, host.node).is_none() => Some((host.node, mode)),
             _ => None,
         };
-        if self.context.has(FeatureGate::PatchGivesItsHostBack)
+        if self.context.has(ReplayRule::PatchGivesItsHostBack)
             && wait.reason.is_about_room()
             && wanted.owner.is_none()
             && let Some((details, (host, mode))) =

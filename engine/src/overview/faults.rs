@@ -5,7 +5,7 @@ use crate::life::Phase;
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ReplayRule, ServiceName};
 
 impl Overview<'_> {
     /// Whether a VM may have a QEMU process on a host whose libvirt is unresponsive.
@@ -26,7 +26,7 @@ impl Overview<'_> {
             .filter(|node| node.in_view() && node.hypervisor.unresponsive_since().is_some())?;
         // A hung VM is exempt, because killing its QEMU may be exactly what makes libvirt respond again.
         let may_work = !name.is_resource_group() && self.may_have_process(node, name) && record.hang().is_none();
-        (may_work && self.context.has(FeatureGate::StopsNeedLibvirt)).then_some(owner)
+        (may_work && self.context.has(ReplayRule::StopsNeedLibvirt)).then_some(owner)
     }
 
     /// Whether a member has hung storage, an unresponsive libvirt, or a resource group that failed to stop.
@@ -43,7 +43,7 @@ impl Overview<'_> {
     /// worthwhile, and so trigger the next evacuation.
     pub(crate) fn may_be_evacuated(self, id: NodeId) -> bool {
         let mut stuck = self.services.with(IndexKey::NotStopped);
-        self.context.has(FeatureGate::FencingIsWeighed)
+        self.context.has(ReplayRule::FencingIsWeighed)
             && (self
                 .membership
                 .get(id)

@@ -18,7 +18,7 @@ use crate::state::membership::record::NodeRecord;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{OnBadHealth, Policy};
 use belay_proto::health::{Level, Network};
-use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName};
+use belay_proto::{NodeId, NodeMode, ReplayRule, ServiceName};
 use std::collections::BTreeSet;
 
 /// Why a service is not migrated away because of its host's health.
@@ -248,7 +248,7 @@ impl<'a> Overview<'a> {
 
     /// A unit that a service requires, and that is not known to be active on a host.
     pub(crate) fn missing_unit(self, policy: &Policy, node: NodeId) -> Option<&str> {
-        let required = if self.context.has(FeatureGate::HostHealthCounts) { &policy.requires_units[..] } else { &[] };
+        let required = if self.context.has(ReplayRule::HostHealthCounts) { &policy.requires_units[..] } else { &[] };
         let is_active = |unit: &str| self.health(node).and_then(|health| health.has_unit(unit)) == Some(true);
         required.iter().map(String::as_str).find(|unit| !is_active(unit))
     }

@@ -33,7 +33,7 @@ use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::CannotStart;
 use belay_config::model::{Policy, Service};
-use belay_proto::{Code, FeatureGate, HostFacts, NodeId, NodeMode, ServiceName, Size};
+use belay_proto::{Code, FeatureGate, HostFacts, NodeId, NodeMode, ReplayRule, ServiceName, Size};
 pub(crate) use elsewhere::Leaves;
 pub(crate) use hangs::Spared;
 pub(crate) use health::Stays;
@@ -161,7 +161,7 @@ impl<'a> Overview<'a> {
         let input =
             Input::new(config.clone(), self.context.rules().clone(), self.membership.iter().map(host).collect())
                 .with_cpus(cpus, self.cpu_comparison());
-        if self.context.rules().units().is_empty() || !self.context.has(FeatureGate::HostHealthCounts) {
+        if self.context.rules().units().is_empty() || !self.context.has(ReplayRule::HostHealthCounts) {
             return Some(input);
         }
         Some(input.with_units(self.membership.iter().map(|(id, node)| (id, node.health.report.clone())).collect()))

@@ -16,7 +16,7 @@ use super::Overview;
 use crate::life::{MigrationStage, Phase};
 use crate::mutant::{self, Mutant};
 use crate::state::services::IndexKey;
-use belay_proto::{FeatureGate, NodeId, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Timestamp};
 use std::collections::BTreeMap;
 
 /// How many starts or migrations are in progress on each host, and the limit.
@@ -70,7 +70,7 @@ impl Slots {
     /// When the next start times out and releases its slot. `None` if no service is waiting for a slot.
     pub(crate) fn next_start_ends(overview: Overview<'_>) -> Option<Timestamp> {
         let services = overview.services;
-        let waits = match overview.context.has(FeatureGate::LongQueuesKeepTheirHosts) {
+        let waits = match overview.context.has(ReplayRule::LongQueuesKeepTheirHosts) {
             true => services.index().queues.first(..).is_some(),
             false => services.with(IndexKey::NeedsHost).any(|(_, record)| record.phase == Phase::QUEUED),
         };

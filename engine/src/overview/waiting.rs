@@ -18,7 +18,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::wait::{CannotStart, NEW_HOST_TIMEOUT};
 use belay_config::model::Policy;
 use belay_proto::witness::Pulse;
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ReplayRule, ServiceName, Span, Timestamp};
 
 /// How long a service waits for the hypervisor of the host it was asked to start on.
 const PREFERRED_HOST_TIMEOUT: Span = Span::seconds(30);
@@ -106,7 +106,7 @@ impl Overview<'_> {
             };
         }
         let until = self.unseen_until(node)?;
-        if matches!(node.node_state, NodeState::Down(_)) && self.context.has(FeatureGate::UnverifiedHostsHoldStarts) {
+        if matches!(node.node_state, NodeState::Down(_)) && self.context.has(ReplayRule::UnverifiedHostsHoldStarts) {
             None
         } else if until > self.context.time {
             Some(if is_unheard(node) { StartBlocker::Unheard(id) } else { StartBlocker::NeverJoined(id) })
@@ -283,7 +283,7 @@ impl Overview<'_> {
         let has_left = |(id, node): (NodeId, &NodeRecord)| {
             self.may_be_split_peer(id, node) && node.node_state == NodeState::Left { stopped: false }
         };
-        self.context.has(FeatureGate::PairsRestartInPlace)
+        self.context.has(ReplayRule::PairsRestartInPlace)
             && !self.context.locked
             && self.membership.iter().any(has_left)
     }

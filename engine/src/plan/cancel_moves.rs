@@ -14,7 +14,7 @@ use crate::state::State;
 use crate::state::decision::{CancelReason, Cause, Decision, ServiceOrder, StopReason};
 use crate::state::membership::record::NodeRecord;
 use crate::state::services::IndexKey;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -60,7 +60,7 @@ fn due(state: &State) -> Option<Timestamp> {
 /// All migrations in progress, if a host or the cluster is shutting down. `max_migrations` keeps the list short.
 fn migrations(overview @ Overview { context, membership, services }: Overview<'_>) -> Vec<Migration<'_>> {
     let shuts_down = context.is_shutting_down() || membership.iter().any(|(_, node)| node.shuts_down());
-    if !shuts_down || !context.has(FeatureGate::ShutdownsCancelMigrations) {
+    if !shuts_down || !context.has(ReplayRule::ShutdownsCancelMigrations) {
         return Vec::new();
     }
     let all = services.with(IndexKey::Migrates).filter(|(_, record)| !record.frozen);

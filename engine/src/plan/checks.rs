@@ -6,7 +6,7 @@ use crate::overview::Overview;
 use crate::plan::Draft;
 use crate::state::State;
 use crate::state::decision::{Cause, ClusterOrder, Decision};
-use belay_proto::{FeatureGate, Span, Timestamp};
+use belay_proto::{ReplayRule, Span, Timestamp};
 
 /// This plan reports no deadline, because the next round is always pending and a what-if simulation runs until nothing
 /// is due. Instead, the node calls [`is_due`] on each heartbeat.
@@ -35,7 +35,7 @@ pub(crate) fn is_due(state: &State, time: Timestamp) -> bool {
     let is_retry_due = || {
         let pause = Span(FIRST_PAUSE.0 << checks.repeats().min(10));
         checks.begun() + LONGEST_PAUSE <= time
-            || context.has(FeatureGate::ChecksBackOff)
+            || context.has(ReplayRule::ChecksBackOff)
                 && checks.begun() + pause <= time
                 && is_complete()
                 && !storage_hangs()

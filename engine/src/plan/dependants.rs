@@ -10,7 +10,7 @@ use crate::overview::Overview;
 use crate::plan::Draft;
 use crate::state::decision::{Cause, Decision, ServiceOrder, StopReason};
 use crate::state::services::record::ServiceRecord;
-use belay_proto::{FeatureGate, ServiceName};
+use belay_proto::{ReplayRule, ServiceName};
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
@@ -38,5 +38,5 @@ fn gone_since_placed(Overview { context, services, .. }: Overview<'_>, name: &Se
     let is_new = |record: &ServiceRecord| record.decided == context.index && record.transition == Some(context.time);
     let is_placed = matches!(record.phase, Phase::Starting { .. }) && is_new(record) && !record.resumes;
     let stops = services.get(other).is_some_and(|it| matches!(it.phase, Phase::Stopping { .. }) && is_new(it));
-    (is_placed && stops && context.has(FeatureGate::StartsFollowTheirDependency)).then(|| other.clone())
+    (is_placed && stops && context.has(ReplayRule::StartsFollowTheirDependency)).then(|| other.clone())
 }

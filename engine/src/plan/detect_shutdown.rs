@@ -11,7 +11,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, ClusterOrder, Decision};
 use crate::state::membership::record::{NodeRecord, NodeState};
 use crate::state::shutdown::Shutdown;
-use belay_proto::{FeatureGate, NodeId, NodeMode, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, ReplayRule, Span, Timestamp};
 use std::collections::BTreeSet;
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -21,7 +21,7 @@ const IN_A_ROW_WITHIN: Span = Span::seconds(600);
 
 fn run(draft: &mut Draft<'_>) {
     let Overview { context, membership, .. } = draft.overview();
-    if !context.has(FeatureGate::ClustersShutDown) {
+    if !context.has(ReplayRule::ClustersShutDown) {
         return;
     }
     let stays_off = |id: &NodeId, node: &NodeRecord| {

@@ -8,7 +8,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, DrainState, HostOrder, ServiceOrder};
 use crate::state::services::Changes;
-use belay_proto::FeatureGate;
+use belay_proto::ReplayRule;
 
 /// The plans' handle on the state while an entry is being applied.
 pub(crate) struct Draft<'a> {
@@ -56,7 +56,7 @@ impl<'a> Draft<'a> {
     fn unsettles(&mut self, decision: &Decision) -> bool {
         let Overview { context, membership, .. } = self.state.overview();
         let evacuates =
-            || context.has(FeatureGate::FencingIsWeighed) && membership.iter().any(|(_, it)| it.evacuation.is_some());
+            || context.has(ReplayRule::FencingIsWeighed) && membership.iter().any(|(_, it)| it.evacuation.is_some());
         // The plans for a rolling update and for an evacuation depend on why a VM has not migrated.
         let reads_moves = || context.patch_run().is_some() || evacuates();
         match decision {

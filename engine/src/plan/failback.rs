@@ -14,7 +14,7 @@ use crate::plan::Draft;
 use crate::state::decision::{Cause, Decision, ServiceOrder};
 use crate::state::services::record::ServiceRecord;
 use crate::state::services::{Changes, IndexKey};
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ReplayRule, ServiceName};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ fn move_back(draft: &mut Draft<'_>, is_meant: fn(&ServiceName) -> bool) {
         if fits(draft.overview(), &service, (from, to), &input) {
             // A resource group takes no migration slot. That way all resource groups that fail back are stopped in this
             // pass, before their dependants are placed.
-            if Abilities::of(&service).migrates || !draft.protocol().has(FeatureGate::StartsFollowTheirDependency) {
+            if Abilities::of(&service).migrates || !draft.protocol().has(ReplayRule::StartsFollowTheirDependency) {
                 slots.take([from, to]);
             }
             let cause = Cause::from(draft.node(to).and_then(|node| node.last_event.max(node.health.better_since)));

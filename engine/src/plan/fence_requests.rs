@@ -9,7 +9,7 @@ use crate::plan::Draft;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, FenceEnd, HostOrder};
 use crate::state::membership::record::{NodeRecord, NodeState};
-use belay_proto::{FeatureGate, NodeId, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -62,14 +62,14 @@ fn end(state: &State, node: NodeId) -> Option<FenceEnd> {
 fn lost_instead_of(state: &State, node: NodeId) -> Vec<NodeId> {
     let (Overview { context, membership, .. }, fencing) = (state.overview(), state.fencing());
     let now = context.time;
-    let ran_on = context.has(FeatureGate::WrongVictimsAreNoticed)
+    let ran_on = context.has(ReplayRule::WrongVictimsAreNoticed)
         && state.node(node).is_some_and(|host| host.ended_at != Some(now));
     let others = membership.iter().filter(|(_, other)| ran_on && other.node_state == GONE && other.since == now);
     // A loss has another explanation if Belay tried to fence that host too, or if the host announced that it would
     // leave.
     let is_explained = |id: NodeId, other: &NodeRecord| {
         let tried = fencing.victim(id).is_some_and(|victim| fencing.attempts(id) >= victim.first_attempt);
-        context.has(FeatureGate::WrongDevicesAreRemembered) && (tried || other.announced.is_some())
+        context.has(ReplayRule::WrongDevicesAreRemembered) && (tried || other.announced.is_some())
     };
     others.filter(|(id, other)| !is_explained(*id, other)).map(|(id, _)| id).collect()
 }

@@ -16,7 +16,7 @@ use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::fencing::{Victim, watchdog};
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Node, Survivor};
-use belay_proto::{FeatureGate, NodeId, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Timestamp};
 use std::cmp::Reverse;
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -59,7 +59,7 @@ fn due(state: &State) -> Option<Timestamp> {
 fn fencers(state: &State, victim: NodeId) -> Vec<NodeId> {
     let Overview { context, membership, services } = state.overview();
     let online = membership.online();
-    if !online.is_empty() || !context.has(FeatureGate::LeavingMembersFence) {
+    if !online.is_empty() || !context.has(ReplayRule::LeavingMembersFence) {
         return online;
     }
     let waits = |id: &NodeId| services.on(*id).any(|(_, record)| record.waits_for_proof(victim));

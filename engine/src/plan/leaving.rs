@@ -19,7 +19,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_reasons::MoveWait;
 use belay_config::model::OnShutdown;
 use belay_proto::entry::Departure;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 pub(super) const AGAIN: Plan = Plan { run, due: never };
@@ -39,7 +39,7 @@ fn run(draft: &mut Draft<'_>) {
             }
             None => overview.services.on(host).collect(),
         };
-        let is_direct = overview.context.has(FeatureGate::CausesAreDirect) && node.departure().is_some();
+        let is_direct = overview.context.has(ReplayRule::CausesAreDirect) && node.departure().is_some();
         let cause = if is_direct { Cause::from(node.last_event) } else { Cause::Before };
         for (name, record) in there {
             let why = StopReason::HostLeaves { host, comes_back: node.shuts_down() };
@@ -95,7 +95,7 @@ fn after_stop(
                 OnShutdown::Migrate => {
                     let last_moment = last_moment_to_migrate(overview, name, node);
                     // A migration often fails for a brief reason, so wait for the next attempt if that is in time.
-                    let is_retried = context.has(FeatureGate::RebootsRetryMigrations)
+                    let is_retried = context.has(ReplayRule::RebootsRetryMigrations)
                         && record.moves.rounds <= RETRIES_MAX
                         && record.moves.retry_at.is_some_and(|at| at < last_moment);
                     let blocked = matches!(record.moves.waits, Some(MoveWait::Blocked(_))) && !is_retried;
@@ -107,7 +107,7 @@ fn after_stop(
         // The VM is still on the source, and the target of its migration has not answered. Do not wait for a lost or
         // unresponsive target: its libvirt may never answer, and there may be no member left to fence it.
         Phase::Migrating { from, to, stage: MigrationStage::Probing { source: Some(true), target: None } }
-            if from == host && context.has(FeatureGate::LeavingHostsEndLostMigrations) =>
+            if from == host && context.has(ReplayRule::LeavingHostsEndLostMigrations) =>
         {
             let lost = matches!(membership.node_state(to), Some(NodeState::Lost { .. }));
             let silent = membership.get(to).is_some_and(|target| target.cannot_report().is_some());

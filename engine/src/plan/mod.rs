@@ -59,7 +59,7 @@ mod watchdogs;
 
 use crate::mutant::{self, Mutant};
 use crate::state::State;
-use belay_proto::{FeatureGate, Timestamp};
+use belay_proto::{ReplayRule, Timestamp};
 pub(crate) use draft::Draft;
 
 /// A controller for one concern, such as starting services or fencing lost hosts.
@@ -126,7 +126,7 @@ const PASSES_MAX: usize = 8;
 /// Makes all decisions that follow from an entry. A plan may depend on what a later plan decides, so the plans repeat
 /// until they reach a fixed point.
 pub(crate) fn decide(draft: &mut Draft<'_>) {
-    let repeats = draft.protocol().has(FeatureGate::PlansRepeat) && !mutant::is(Mutant::PlansRunOnce);
+    let repeats = draft.protocol().has(ReplayRule::PlansRepeat) && !mutant::is(Mutant::PlansRunOnce);
     for _ in 0..PASSES_MAX {
         if !pass(draft) || !repeats {
             return;

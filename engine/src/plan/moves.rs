@@ -40,7 +40,7 @@ use crate::state::services::{Changes, IndexKey};
 use crate::state::stored_text;
 use belay_proto::guest::Doubt;
 use belay_proto::history::EventId;
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{Code, NodeId, NodeMode, ReplayRule, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -203,7 +203,7 @@ fn draining(Overview { membership, .. }: Overview<'_>) -> BTreeMap<NodeId, Optio
 /// The event to record as the cause when services migrate back to this host: the end of its maintenance or of a health
 /// problem, or its return to the cluster.
 fn cause_of_return(context: &Context, node: &NodeRecord) -> Option<EventId> {
-    if context.has(FeatureGate::CausesAreDirect) {
+    if context.has(ReplayRule::CausesAreDirect) {
         node.mode.event.max(node.last_event).max(node.health.better_since)
     } else {
         node.mode.event
@@ -333,7 +333,7 @@ fn target(
         return wait(Code::Depend, MoveBlocker::SourceIsUnresponsive(wanted.from));
     }
     let is_evacuated = |id| {
-        context.has(FeatureGate::FencingIsWeighed) && membership.get(id).is_some_and(|node| node.evacuation.is_some())
+        context.has(ReplayRule::FencingIsWeighed) && membership.get(id).is_some_and(|node| node.evacuation.is_some())
     };
     if is_evacuated(wanted.from)
         && let Some(place) = membership.get(wanted.from).and_then(|node| node.hanging_storage.place_of(name))

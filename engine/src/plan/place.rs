@@ -9,7 +9,7 @@ use crate::plan::Draft;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, ServiceOrder};
 use crate::state::services::IndexKey;
-use belay_proto::{FeatureGate, ServiceName, Timestamp};
+use belay_proto::{ReplayRule, ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -24,7 +24,7 @@ fn run(draft: &mut Draft<'_>) {
         for name in queued {
             draft.decide(Decision::Service(name, ServiceOrder::BeginQueued), Cause::Root);
         }
-        if draft.protocol().has(FeatureGate::RefusedStopsTakeNoPass) {
+        if draft.protocol().has(ReplayRule::RefusedStopsTakeNoPass) {
             super::run(&[dependants_first::PLAN], draft);
         }
         if draft.view().is_some() {

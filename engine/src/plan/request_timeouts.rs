@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, Decision, ServiceOrder};
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
-use belay_proto::{FeatureGate, NodeId, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -37,7 +37,7 @@ fn awaits_only_its_target(Overview { context, membership, .. }: Overview<'_>, re
     else {
         return false;
     };
-    context.has(FeatureGate::SilenceHasAnEnd)
+    context.has(ReplayRule::SilenceHasAnEnd)
         && membership.get(to).is_some_and(|target| target.cannot_report().is_some())
 }
 

@@ -17,7 +17,7 @@ use crate::state::decision::{ClusterOrder, Decision, HostOrder};
 use crate::state::membership::record::{Readiness, ReadyFor};
 use crate::state::services::{Changes, IndexKey};
 use belay_proto::entry::{Entry, EntryPayload, Request};
-use belay_proto::{FeatureGate, ServiceName};
+use belay_proto::{ReplayRule, ServiceName};
 use std::collections::BTreeSet;
 
 /// While at most this many services are waiting, a plan re-evaluates all of them after each entry.
@@ -83,7 +83,7 @@ pub(crate) fn of(state: &State, entry: &Entry) -> Scope {
     };
     let moments = overview.hypervisor_wait_ends().into_iter().chain(leaving::next_moment(overview));
     let is_narrow = is_about_services
-        && context.has(FeatureGate::LongQueuesKeepTheirHosts)
+        && context.has(ReplayRule::LongQueuesKeepTheirHosts)
         // Any entry from a host that was considered unresponsive brings it back into the membership.
         && sender.is_none_or(|sender| sender.in_view())
         // A claim that waits for the witness may become a proof with any entry.
@@ -110,7 +110,7 @@ pub(crate) fn widens(decision: &Decision) -> bool {
 /// slow.
 pub(crate) fn is_long(Overview { context, services, .. }: Overview<'_>, key: IndexKey) -> bool {
     let most = if mutant::queues_are_long() { 0 } else { SHORT_QUEUE_MAX };
-    context.has(FeatureGate::LongQueuesKeepTheirHosts) && services.count(key) > most
+    context.has(ReplayRule::LongQueuesKeepTheirHosts) && services.count(key) > most
 }
 
 /// The changed services, plus those that depend on them through at most `steps` dependency links.

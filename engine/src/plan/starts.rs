@@ -21,7 +21,7 @@ use crate::state::services::record::ServiceRecord;
 use crate::state::services::stored_reasons::StartWait;
 use crate::state::services::wait::CannotStart;
 use crate::state::services::{IndexKey, Rank};
-use belay_proto::{Code, FeatureGate, NodeId, ServiceName, Size, Timestamp};
+use belay_proto::{Code, NodeId, ReplayRule, ServiceName, Size, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -167,7 +167,7 @@ pub(super) fn order_for(
         Place::Exhausted => {
             let mut failed_on = record.attempts.failed_on.clone();
             let context = overview.context;
-            if context.has(FeatureGate::GroupsAvoidTriedHosts) && context.rules().of_service(name).group.is_some() {
+            if context.has(ReplayRule::GroupsAvoidTriedHosts) && context.rules().of_service(name).group.is_some() {
                 failed_on.extend(&record.attempts.tried);
             }
             ServiceOrder::StartLater { meets_at: overview.place_for_group(name, record, input, &failed_on), failed_on }

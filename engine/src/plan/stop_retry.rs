@@ -6,7 +6,7 @@ use crate::plan::Draft;
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, ServiceOrder};
 use crate::state::services::IndexKey;
-use belay_proto::{FeatureGate, ServiceName, Timestamp};
+use belay_proto::{ReplayRule, ServiceName, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -26,6 +26,6 @@ fn next_stops(overview: Overview<'_>) -> impl Iterator<Item = (&ServiceName, Tim
     let Overview { context, membership, services } = overview;
     services.with(IndexKey::Failed).filter_map(move |(name, record)| {
         let (host, at) = record.next_stop()?;
-        (context.has(FeatureGate::FailedStopsAreRepeated) && membership.is_present(host)).then_some((name, at))
+        (context.has(ReplayRule::FailedStopsAreRepeated) && membership.is_present(host)).then_some((name, at))
     })
 }

@@ -14,7 +14,7 @@ use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::membership::record::{NodeRecord, Readiness, ReadyFor};
 use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
-use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -86,7 +86,7 @@ pub(super) fn waits(
         record.unanswered.contains(&host) || record.suspects.contains(&host) || record.extra_copies.contains_key(&host);
     let has_process = overview.may_have_process(node, name);
     let has_copy = record.extra_copies.get(&host).is_some_and(|copy| *copy != ExtraCopy::BeingStopped);
-    let works_there = has_copy && node.running.contains(name) && overview.context.has(FeatureGate::FencingIsWeighed);
+    let works_there = has_copy && node.running.contains(name) && overview.context.has(ReplayRule::FencingIsWeighed);
     match record.phase {
         // The VM is not down. Its guest runs on that host, and Belay merely cannot adopt it until libvirt responds.
         Phase::Stopped { .. } | Phase::Locating { then: None, .. } if works_there => false,

@@ -8,7 +8,7 @@ use crate::overview::Overview;
 use crate::plan::Draft;
 use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::membership::record::NodeRecord;
-use belay_proto::{FeatureGate, NodeId, NodeMode};
+use belay_proto::{NodeId, NodeMode, ReplayRule};
 
 pub(super) const PLAN: Plan = Plan { run, due: never };
 
@@ -34,7 +34,7 @@ fn run(draft: &mut Draft<'_>) {
     let cannot_claim = |id: &NodeId| online.contains(id) && !draft.overview().could_claim(&[*id]);
     let half_cannot_claim = || {
         let unable = config.nodes.values().filter(|node| cannot_claim(&node.id));
-        context.has(FeatureGate::HalvesKeepTheirGuests)
+        context.has(ReplayRule::HalvesKeepTheirGuests)
             && unable.map(|node| node.votes).sum::<u32>() >= config.votes_to_go_on()
     };
     let is_at_risk = has_tie_breaker

@@ -13,7 +13,7 @@ use super::failed_starts::FailedStart;
 use super::membership::Membership;
 use super::membership::record::NodeRecord;
 use belay_proto::check::{Finding, FindingKind, Found};
-use belay_proto::{FeatureGate, Incarnation, NodeId, ServiceName, Timestamp};
+use belay_proto::{Incarnation, NodeId, ReplayRule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,7 +66,7 @@ impl Checks {
     /// Notes that a VM has other images on the same storage. That begins no round, because snapshots are frequent, and
     /// a round that is always superseded would never produce a result.
     pub(super) fn note_new_disks(&mut self, context: &Context, vm: &ServiceName) {
-        if context.has(FeatureGate::NewDisksAreChecked) {
+        if context.has(ReplayRule::NewDisksAreChecked) {
             self.with_new_disks.insert(vm.clone());
         }
     }
@@ -101,7 +101,7 @@ impl Checks {
     pub(super) fn repeat(&mut self, context: &Context) {
         let repeats = self.repeats().saturating_add(1);
         self.begin(context);
-        self.repeats = context.has(FeatureGate::ChecksBackOff).then_some(repeats);
+        self.repeats = context.has(ReplayRule::ChecksBackOff).then_some(repeats);
     }
 
     /// Resets the backoff, because there is a new problem to examine.
@@ -184,7 +184,7 @@ impl State {
         // During a two-node split, each host numbers its own rounds. A late report from the discarded history can be
         // ahead of ours, and would make all further reports from that host look stale.
         let is_foreign =
-            |round| round > self.checks.round && self.context.has(FeatureGate::ChecksOfOtherHistoriesAreIgnored);
+            |round| round > self.checks.round && self.context.has(ReplayRule::ChecksOfOtherHistoriesAreIgnored);
         // A duplicate of an old report may arrive after a newer one.
         let is_news = |last: u64| !is_foreign(round) && (last <= round || is_foreign(last));
         let Some(record) = self.membership.get(from).filter(|record| is_news(record.check.round)) else { return };
@@ -197,7 +197,7 @@ impl State {
         let is_gone = |old: &Found| {
             (old.finding.kind.prevents_start() || old.finding.kind == FindingKind::NotChecked) && !found.contains(old)
         };
-        let has_recovered = self.context.has(FeatureGate::FencingIsWeighed) && record.check.found.iter().any(is_gone);
+        let has_recovered = self.context.has(ReplayRule::FencingIsWeighed) && record.check.found.iter().any(is_gone);
         let recovered = if has_recovered { Some(self.context.time) } else { record.check.recovered };
         let mut check = HostCheck { round, by: record.incarnation, found, recovered, ..HostCheck::default() };
         let unexplained = record.check.failed_starts.iter().filter(|(vm, _)| check.missing_need(vm).is_none());

@@ -15,7 +15,7 @@ use crate::reason::RoutineEvent;
 use belay_config::Validated;
 use belay_config::model::Node;
 use belay_proto::history::EventName;
-use belay_proto::{Code, DefinitionText, FeatureGate, Index, NodeId, Protocol, RequestId, ServiceName};
+use belay_proto::{Code, DefinitionText, Index, NodeId, Protocol, ReplayRule, RequestId, ServiceName};
 use std::collections::BTreeMap;
 
 /// The definitions of VMs that come with a configuration.
@@ -65,7 +65,7 @@ impl State {
                 renames.into_iter().for_each(|rename| self.finish_rename(by, rename));
                 for (vm, text) in definitions {
                     self.edit_definitions().set_definition(vm, text, by);
-                    if self.context.has(FeatureGate::LocalStateFollows) {
+                    if self.context.has(ReplayRule::LocalStateFollows) {
                         // Record the host whose libvirt had the VM until now, because its snapshots and TPM state are
                         // there.
                         let runs_it =
@@ -144,7 +144,7 @@ impl State {
         nodes.iter().for_each(|node| self.membership.note_devices(*node, None));
         self.drop_removed(&nodes);
         if let Some(config) = self.context.cluster() {
-            self.definitions.drop_unused(config, self.context.has(FeatureGate::VmsComeBackAsTheyWere));
+            self.definitions.drop_unused(config, self.context.has(ReplayRule::VmsComeBackAsTheyWere));
             self.local_state.drop_unused(config);
             self.membership.retain_failed_starts(|vm| config.services.contains_key(vm));
         }
@@ -169,7 +169,7 @@ impl State {
         self.membership.recompute_unmanaged_size(&self.context);
         self.context.postpone_balance();
         if let Some(old) = old
-            && self.context.has(FeatureGate::DomainsActWhenSet)
+            && self.context.has(ReplayRule::DomainsActWhenSet)
         {
             self.follow_new_domains(&old);
         }
@@ -218,7 +218,7 @@ impl State {
         self.release_from_removed_hosts(nodes);
         self.membership.drop_removed(|id| nodes.contains(&id));
         self.fencing.drop_removed(|id| nodes.contains(&id), &self.membership);
-        if self.context.has(FeatureGate::RemovalsAreChecked) {
+        if self.context.has(ReplayRule::RemovalsAreChecked) {
             self.stop_asking_down_hosts();
         }
     }

@@ -12,8 +12,8 @@ use belay_config::Validated;
 use belay_config::model::{Balance, Cluster, Node, Placement, Policy};
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventId;
-
-use belay_proto::{FeatureGate, Index, NodeId, Protocol, ServiceName, Span, Term, Timestamp};
+use belay_proto::protocol::Gate;
+use belay_proto::{Index, NodeId, Protocol, ReplayRule, ServiceName, Span, Term, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,9 +81,9 @@ impl Context {
         self.protocol.includes(protocol) || self.protocol == Protocol::default()
     }
 
-    /// Whether this feature gate is enabled by the active protocol, and so on all members.
-    pub(crate) fn has(&self, rule: FeatureGate) -> bool {
-        self.protocol.has(rule)
+    /// Whether the active protocol has this behaviour, and so all members have.
+    pub(crate) fn has(&self, gate: impl Gate) -> bool {
+        self.protocol.has(gate)
     }
 
     /// Whether the whole cluster is shutting down, so that no service starts or moves.
@@ -98,12 +98,12 @@ impl Context {
 
     /// The share of each host's ordinary memory that is kept for the host itself, if one is configured.
     pub(crate) fn reserve_percent(&self) -> Option<u32> {
-        if self.has(FeatureGate::HardwareCounts) { self.cluster()?.reserve_percent } else { None }
+        if self.has(ReplayRule::HardwareCounts) { self.cluster()?.reserve_percent } else { None }
     }
 
     /// Whether automatic load balancing is enabled.
     pub(crate) fn balances(&self) -> bool {
-        self.has(FeatureGate::LoadIsBalanced)
+        self.has(ReplayRule::LoadIsBalanced)
             && self.cluster().is_some_and(|config| config.placement.balance == Balance::Auto)
     }
 

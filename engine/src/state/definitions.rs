@@ -31,7 +31,7 @@ use belay_proto::definition::Choices;
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{Code, DefinitionText, FeatureGate, Index, NodeId, RequestId, ServiceName, Since, Timestamp};
+use belay_proto::{Code, DefinitionText, Index, NodeId, ReplayRule, RequestId, ServiceName, Since, Timestamp};
 pub use losses::Missed;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -277,7 +277,7 @@ impl DefinitionEditor<'_> {
             reason = format!("version {now} takes back the edits in libvirt; see: belay vm diff {name} {before} {now}");
         }
         let waits = self.services.get(vm).is_some_and(|service| service.needs_host());
-        if waits && self.context.has(FeatureGate::LeftImagesHoldStarts) {
+        if waits && self.context.has(ReplayRule::LeftImagesHoldStarts) {
             // The change may be the reason why its starts have failed.
             self.services.search_again(vm);
         }
@@ -374,11 +374,11 @@ impl DefinitionEditor<'_> {
         let owner = self.services.get(vm).and_then(|service| service.phase.owner());
         // Older members assume that a text from the owner's libvirt is the one that the VM is running with. It may in
         // fact be the one for the next start.
-        let runs_with_it = !self.context.has(FeatureGate::NewDefinitionsAreNotRunning)
+        let runs_with_it = !self.context.has(ReplayRule::NewDefinitionsAreNotRunning)
             && owner.and_then(|owner| record.found.get(&owner)).is_some_and(|found| found.text == *text);
         record.found.retain(|_, found| found.text != *text);
         record.compare_set_aside(self.context.protocol, former.as_ref());
-        if self.context.has(FeatureGate::LeftImagesHoldStarts) {
+        if self.context.has(ReplayRule::LeftImagesHoldStarts) {
             record.note_missed_version(self.context.protocol, former.as_ref());
         }
         let version = record.version;
@@ -388,7 +388,7 @@ impl DefinitionEditor<'_> {
         let mut size = VmDefinition::read(text).ok().and_then(|definition| definition.size);
         size.drop_newer_fields(self.context.protocol);
         self.services.definition_changed(vm, size, former, runs_with_it || owner.is_none());
-        if self.context.has(FeatureGate::VmsAreKnownByUuid) {
+        if self.context.has(ReplayRule::VmsAreKnownByUuid) {
             super::renamed::note_definition(self.services, vm, text);
         }
         self.services.refresh_on_hosts(vm);

@@ -15,7 +15,7 @@ use crate::mutant::{self, Mutant};
 use belay_proto::entry::DomainName;
 use belay_proto::guest::Doubt;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, Index, NodeId, ServiceName, Timestamp};
+use belay_proto::{Index, NodeId, ReplayRule, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +112,7 @@ impl State {
         let managed = |all: &BTreeMap<DomainName, String>| {
             all.iter().filter_map(|(name, place)| Some((service(name)?, place.clone()))).collect()
         };
-        let is_weighed = self.context.has(FeatureGate::FencingIsWeighed);
+        let is_weighed = self.context.has(ReplayRule::FencingIsWeighed);
         let mut now = HangingStorage {
             services: managed(domains),
             other_files: managed(other_files),
@@ -122,7 +122,7 @@ impl State {
         if (&before.services, &before.other_files) != (&now.services, &now.other_files) {
             // Keep a decision to fence the host, because it may have been made for another fault. Older protocols drop
             // it.
-            now.fencing_decided.take_if(|_| !self.context.has(FeatureGate::GivingUpCanBeTakenBack));
+            now.fencing_decided.take_if(|_| !self.context.has(ReplayRule::GivingUpCanBeTakenBack));
             let name = self.context.node_name(from);
             let runs_there = |vm| self.services.get(vm).is_some_and(|it| it.phase == Phase::Started { owner: from });
             let (happened, text) = if now.hangs() {

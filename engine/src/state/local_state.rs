@@ -25,7 +25,7 @@ use belay_config::Cluster;
 use belay_proto::local_state::{LocalStateItem, PackedFiles, Part};
 
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId, OwnershipEpoch, ServiceName};
+use belay_proto::{NodeId, OwnershipEpoch, ReplayRule, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -175,7 +175,7 @@ impl State {
     /// The host may have newer local state than the cluster, because it could not report changes while it had no
     /// quorum, for example as the last host of a cluster shutdown.
     pub(super) fn prefer_for_local_state(&mut self, host: NodeId) {
-        if !self.context.has(FeatureGate::RestartedHostsKeepTheirVms) {
+        if !self.context.has(ReplayRule::RestartedHostsKeepTheirVms) {
             return;
         }
         for name in self.local_state.parts.keys() {

@@ -9,7 +9,7 @@ use super::services::record::ServiceRecord;
 
 use belay_proto::entry::EntryPayload;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, Index, Protocol, Span, Timestamp};
+use belay_proto::{Index, Protocol, ReplayRule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Hosts may have different versions of `cluster.conf`. All of them arrive within this time after the first, and the
@@ -54,7 +54,7 @@ impl State {
     /// After a state loss, holds back the services that the hosts' configuration files add.
     pub(super) fn review_loss(&mut self, what: &EntryPayload) {
         // Members with an older protocol would start the services, and all members must decide alike.
-        if self.context.protocol != Protocol::default() && !self.context.has(FeatureGate::ServicesWaitAfterLostState) {
+        if self.context.protocol != Protocol::default() && !self.context.has(ReplayRule::ServicesWaitAfterLostState) {
             self.loss = None;
         }
         let is_new_file = matches!(what, EntryPayload::Config { .. }) && self.context.configured == self.context.index;

@@ -16,7 +16,7 @@ use belay_proto::check::Found;
 use belay_proto::history::{EventId, EventName};
 use belay_proto::patch::{PatchChoice, PatchOptions, PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::{clean, several};
-use belay_proto::{BootId, Code, FeatureGate, NodeId, NodeMode, RequestId, ServiceName, Timestamp};
+use belay_proto::{BootId, Code, NodeId, NodeMode, ReplayRule, RequestId, ServiceName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -282,7 +282,7 @@ impl RollingUpdate<'_> {
         match (run.step, step, self.membership.get(host)) {
             (PatchStep::Wait, PatchStep::Empty, Some(node)) => {
                 run.is_touched = node.mode.reason == MODE_REASON;
-                run.is_intact = !run.is_touched && self.context.has(FeatureGate::PatchGivesItsHostBack);
+                run.is_intact = !run.is_touched && self.context.has(ReplayRule::PatchGivesItsHostBack);
                 // Do not take a new baseline from a host that was returned to service or left by an aborted run. It may
                 // have findings caused by its update, which must still count as new.
                 if !std::mem::take(&mut run.is_given_back) && !run.is_touched {

@@ -12,7 +12,9 @@ use crate::life::Phase;
 use crate::mutant::{self, Mutant};
 use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
-use belay_proto::{BootId, ClusterRequest, Code, FeatureGate, HostFacts, NodeId, RequestId, ServiceName, Since, Size};
+use belay_proto::{
+    BootId, ClusterRequest, Code, FeatureGate, HostFacts, NodeId, ReplayRule, RequestId, ServiceName, Since, Size,
+};
 use fencing::watchdog;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +46,7 @@ impl State {
                 let has_started =
                     *outcome == WorkOutcome::Started && self.services.get(service).is_some_and(is_current);
                 self.change(service, |service| service.apply_outcome(entry.from, *epoch, outcome));
-                if has_started && self.context.has(FeatureGate::LeftImagesHoldStarts) {
+                if has_started && self.context.has(ReplayRule::LeftImagesHoldStarts) {
                     self.definitions.note_missed_start(service);
                     self.definitions.note_edits_in_use(service);
                     // A report that is sent again in a new term changes nothing else that would refresh the hosts.
@@ -144,7 +146,7 @@ impl State {
         self.review_witnesses();
         self.review_grace();
         self.keep_outgoing_voters(voter_set);
-        if self.context.has(FeatureGate::SplitsKeepTheirBeginning) {
+        if self.context.has(ReplayRule::SplitsKeepTheirBeginning) {
             let split_now = self.overview().split_since();
             view::keep_beginning_of_split(&mut self.services, split, split_now);
         }
@@ -207,7 +209,7 @@ impl State {
     fn apply_leave(&mut self, host: NodeId, how: Departure) {
         let is_new = self.node(host).is_some_and(|node| node.shutdown_began.is_none());
         self.membership.leaves(&mut self.context, host, how);
-        if is_new && how == Departure::ShutDown && self.context.has(FeatureGate::ShutdownsMigrateAnew) {
+        if is_new && how == Departure::ShutDown && self.context.has(ReplayRule::ShutdownsMigrateAnew) {
             self.services.forget_failed_moves(host);
         }
     }

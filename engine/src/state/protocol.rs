@@ -7,7 +7,7 @@ use super::journal::event;
 use crate::reason::RoutineEvent;
 use belay_config::definition::VmDefinition;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, Protocol};
+use belay_proto::{FeatureGate, Protocol, ReplayRule};
 
 impl State {
     /// The active protocol, which all members follow.
@@ -21,7 +21,7 @@ impl State {
     /// Absent hosts are included with the version that they last had, because they may return before they are upgraded.
     pub(super) fn review_protocol(&mut self) {
         let Some(mut known) = self.membership.newest_common_protocol() else { return };
-        if known.has(FeatureGate::AllHostsVote) && !self.all_votes_suffice() {
+        if known.has(ReplayRule::AllHostsVote) && !self.all_votes_suffice() {
             // The newer protocol gives votes to hosts that have never joined, which would cost the cluster its quorum.
             // Stay at the last protocol before that change until enough hosts are members.
             known = Protocol::LOCAL_STATE;
@@ -40,6 +40,7 @@ impl State {
     pub(crate) fn activate_released_protocol(&mut self) {
         let voter_set = self.voter_set();
         self.context.reopen();
+        self.membership.await_upgrades(self.context.protocol);
         self.activate(Protocol::RELEASED);
         // Hosts that have never joined, or a witness, may have got a vote.
         self.keep_outgoing_voters(voter_set);
@@ -49,20 +50,20 @@ impl State {
     fn activate(&mut self, known: Protocol) {
         let former = self.context.protocol;
         let (is_upgrade, gains) = (former != Protocol::default(), |rule| known.has(rule) && !former.has(rule));
-        if gains(FeatureGate::LocalStateFollows) {
+        if gains(ReplayRule::LocalStateFollows) {
             self.services.guess_where_they_ran();
         }
         // What the hosts are told about a service depends on the protocol.
         self.services.refresh_all_on_hosts();
         self.context.protocol = known;
         self.services.rebuild_index(&self.context);
-        if gains(FeatureGate::ServicesRun) {
+        if gains(ReplayRule::ServicesRun) {
             super::resource_groups::after_upgrade(self);
         }
         if known.has(FeatureGate::DefaultsAreSafe) && !former.has(FeatureGate::DefaultsAreSafe) {
             self.read_config_again();
         }
-        if is_upgrade && gains(FeatureGate::HardwareCounts) {
+        if is_upgrade && gains(ReplayRule::HardwareCounts) {
             // Hosts report the huge pages of running VMs, but only the definition has those of a stopped one.
             for (vm, text) in self.definitions.texts() {
                 let size = VmDefinition::read(&text).ok().and_then(|definition| definition.size);
@@ -71,7 +72,7 @@ impl State {
                 }
             }
         }
-        if is_upgrade && gains(FeatureGate::VmsAreKnownByUuid) {
+        if is_upgrade && gains(ReplayRule::VmsAreKnownByUuid) {
             for (vm, text) in self.definitions.texts() {
                 super::renamed::note_definition(&mut self.services, &vm, &text);
             }

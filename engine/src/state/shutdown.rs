@@ -14,7 +14,7 @@ use super::journal::event;
 use belay_config::model::{DependMode, Policy};
 
 use belay_proto::history::EventName;
-use belay_proto::{BootId, Code, FeatureGate, Index, NodeId, RequestId};
+use belay_proto::{BootId, Code, Index, NodeId, ReplayRule, RequestId};
 use belay_proto::{ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,7 +59,7 @@ impl Context {
     /// may be due to a UPS with a limited battery.
     pub(crate) fn longest_shutdown_extension(&self) -> Span {
         let is_default = self.cluster().is_some_and(|config| !config.placement.shutdown_timeout_is_fixed);
-        if is_default && !self.is_shutting_down() && self.has(FeatureGate::ShutdownsWaitForProgress) {
+        if is_default && !self.is_shutting_down() && self.has(ReplayRule::ShutdownsWaitForProgress) {
             Span(LONGEST_SHUTDOWN.0.saturating_sub(self.shutdown_timeout().0))
         } else {
             Span::ZERO

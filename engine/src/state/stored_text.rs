@@ -11,7 +11,7 @@ use super::switches::LOCKED;
 use crate::life::moved_away;
 use crate::reason::{MoveBlocker, StartBlocker, VmFault, WaitReason};
 use belay_proto::text::clean;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{FeatureGate, NodeId, ReplayRule};
 
 pub(crate) fn of_blocker(context: &Context, blocker: &StartBlocker, details: Option<&str>) -> String {
     let name = |id: &NodeId| context.node_name(*id);
@@ -36,7 +36,7 @@ pub(crate) fn of_blocker(context: &Context, blocker: &StartBlocker, details: Opt
             "{0} has never joined and may run it already: start belayd there; if {1}, type: belay \
                  ack-fence {0}; otherwise it starts after {NEW_HOST_TIMEOUT}",
             name(id),
-            if context.has(FeatureGate::RingMembersAreNotOff) { "the host is off" } else { "nothing runs there" }
+            if context.has(ReplayRule::RingMembersAreNotOff) { "the host is off" } else { "nothing runs there" }
         ),
         StartBlocker::Unheard(id) => format!(
             "the hypervisor of {} has never answered, and it may run it already; otherwise it starts after \

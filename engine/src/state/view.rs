@@ -15,7 +15,7 @@ use crate::mutant::{self, Mutant};
 use crate::reason::RoutineEvent;
 use belay_proto::entry::{GoneReason, Member, View};
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, Incarnation, NodeId, ServiceName, Term, Timestamp};
+use belay_proto::{Incarnation, NodeId, ReplayRule, ServiceName, Term, Timestamp};
 
 impl State {
     /// Opens a term: the cluster is quorate with these members.
@@ -43,7 +43,7 @@ impl State {
             self.mark_incompatible(member);
         }
         let gone = self.membership.change_view(view);
-        let changed = !gone.is_empty() || !joining.is_empty() || !self.context.has(FeatureGate::SameMembersAreNoChange);
+        let changed = !gone.is_empty() || !joining.is_empty() || !self.context.has(ReplayRule::SameMembersAreNoChange);
         let first_changed = gone.first().copied().or(joining.first().map(|member| member.node));
         for node in &gone {
             self.outwait_agents_of(*node);
@@ -103,7 +103,7 @@ impl State {
     fn has_held_state(&self, member: &Member) -> bool {
         let was_there = |view: &View| view.members.iter().any(|old| old.same_run(member)) && !member.diverged;
         self.membership.stays(member)
-            || self.context.has(FeatureGate::SameMembersAreNoChange) && self.membership.view().is_some_and(was_there)
+            || self.context.has(ReplayRule::SameMembersAreNoChange) && self.membership.view().is_some_and(was_there)
     }
 
     /// Handles an incompatible member: its daemon answers, so it is not fenced, but it cannot take part.
@@ -115,7 +115,7 @@ impl State {
             Some((event, None)) => {
                 self.avert_fencing(member.node, event);
                 let armed = self.membership.get(member.node).is_some_and(|record| record.watchdog.wanted);
-                if armed && self.context.has(FeatureGate::LeftOutHostsAreAskedForWatchdog) {
+                if armed && self.context.has(ReplayRule::LeftOutHostsAreAskedForWatchdog) {
                     self.membership.ask_for_watchdog(&self.context, member.node, false);
                 }
             }
@@ -129,7 +129,7 @@ impl State {
         let has_left = |phase: &Phase| match phase {
             Phase::Locating { .. } | Phase::Failed { why: Failure::MovedAway, .. } => true,
             Phase::EndedFrozen { how, .. } => {
-                *how != GoneReason::Halted && self.context.has(FeatureGate::EndedVmsLeaveHostsEmpty)
+                *how != GoneReason::Halted && self.context.has(ReplayRule::EndedVmsLeaveHostsEmpty)
             }
             _ => false,
         };
@@ -138,7 +138,7 @@ impl State {
         // A host with an extra copy of a VM is not empty. A copy that Belay has left alone is cleared only by proof
         // that the host is down, and the cluster seeks no such proof for an empty host.
         let has_copy = self.overview().has_renamed(node)
-            || self.context.has(FeatureGate::CopiesKeepHostsFromLeaving)
+            || self.context.has(ReplayRule::CopiesKeepHostsFromLeaving)
                 && self.services.with(IndexKey::Copies).any(|(_, record)| record.extra_copies.contains_key(&node));
         let empty = has_reported && self.services.on(node).all(|(_, record)| has_left(&record.phase)) && !has_copy;
         self.membership.depart(&mut self.context, node, host_alive, empty);
@@ -163,7 +163,7 @@ impl State {
         // has left paused, because that process is certainly here.
         let waits_for_search = |record: &ServiceRecord, left: GoneReason| {
             let ends_soon = record.unanswered.iter().all(|asked| self.membership.can_probe(*asked));
-            (ends_soon || left == GoneReason::Halted) && self.context.has(FeatureGate::SearchesKeepTheirHost)
+            (ends_soon || left == GoneReason::Halted) && self.context.has(ReplayRule::SearchesKeepTheirHost)
         };
         let is_empty = |host: NodeId| {
             self.services.on(host).all(|(_, record)| match record.phase {
@@ -189,7 +189,7 @@ impl State {
     /// Whether this host has an extra copy of a service that Belay is still dealing with.
     fn ends_extra_copy(&self, host: NodeId) -> bool {
         let mut copies = self.services.with(IndexKey::Copies).filter_map(|(_, record)| record.extra_copies.get(&host));
-        self.context.has(FeatureGate::CopiesKeepHostsFromLeaving) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
+        self.context.has(ReplayRule::CopiesKeepHostsFromLeaving) && copies.any(|copy| *copy != ExtraCopy::Tolerated)
     }
 
     /// Drops the records of absent hosts that were removed from the configuration.
@@ -198,7 +198,7 @@ impl State {
     /// the host is down.
     fn forget_removed_hosts(&mut self) {
         let Some(config) = self.context.config().cloned() else { return };
-        let (services, is_checked) = (&self.services, self.context.has(FeatureGate::RemovalsAreChecked));
+        let (services, is_checked) = (&self.services, self.context.has(ReplayRule::RemovalsAreChecked));
         let counts = |id: NodeId| {
             config.nodes.contains_key(&id)
                 || services.on(id).next().is_some()
@@ -218,7 +218,7 @@ impl State {
             // The other host may have run any service since, so no owner can claim to have had its service all along.
             self.services.forget_owned_since(Timestamp::default());
         }
-        if self.context.has(FeatureGate::FencingBeginsAnew) {
+        if self.context.has(ReplayRule::FencingBeginsAnew) {
             self.begin_fencing_anew(view);
         }
         self.services.enable_all_if_mutant();
@@ -230,7 +230,7 @@ impl State {
         let is_lost = |id: &NodeId| matches!(self.membership.node_state(*id), Some(NodeState::Lost { .. }));
         self.context.two_node()
             && gone.iter().any(is_lost)
-            && self.context.has(FeatureGate::SplitsHoldStarts)
+            && self.context.has(ReplayRule::SplitsHoldStarts)
             && !mutant::is(Mutant::SplitsStartTwice)
     }
 

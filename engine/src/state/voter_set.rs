@@ -24,7 +24,7 @@ use crate::mutant::{self, Mutant};
 use belay_config::model::Cluster;
 use belay_proto::entry::EntryPayload;
 use belay_proto::witness::WitnessId;
-use belay_proto::{FeatureGate, Index, NodeId};
+use belay_proto::{Index, NodeId, ReplayRule};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ impl VoterSet {
         Self { votes, quorum: config.quorum(), two_node: config.two_node, witness: None }
     }
 
-    /// The voter set of protocols without [`FeatureGate::AllHostsVote`], in which a host has no vote until it has
+    /// The voter set of protocols without [`ReplayRule::AllHostsVote`], in which a host has no vote until it has
     /// joined.
     fn of_joined(config: &Cluster, joined: impl Fn(NodeId) -> bool) -> Self {
         let Self { mut votes, two_node, .. } = Self::of(config);
@@ -151,7 +151,7 @@ impl State {
     pub(super) fn voter_set(&self) -> Option<VoterSet> {
         let config = self.context.cluster()?;
         let joined = |id| self.membership.get(id).is_some_and(|record| record.boot.is_some());
-        let all = self.context.has(FeatureGate::AllHostsVote);
+        let all = self.context.has(ReplayRule::AllHostsVote);
         let voter_set = if all { VoterSet::of(config) } else { VoterSet::of_joined(config, joined) };
         Some(VoterSet { witness: self.context.tie_breaker().map(|witness| witness.id), ..voter_set })
     }
@@ -196,7 +196,7 @@ impl State {
     /// Begins joint consensus if the entry has changed the voter set, by keeping `before` as an outgoing set.
     pub(super) fn keep_outgoing_voters(&mut self, before: Option<VoterSet>) {
         let changed = before.filter(|before| self.voter_set().as_ref() != Some(before));
-        if self.context.has(FeatureGate::AllHostsVote) && !mutant::is(Mutant::FormerVotesForgotten) {
+        if self.context.has(ReplayRule::AllHostsVote) && !mutant::is(Mutant::FormerVotesForgotten) {
             let Some(before) = changed else { return };
             self.outgoing_voters.voter_sets.push(before);
             self.outgoing_voters.changed = self.context.index;

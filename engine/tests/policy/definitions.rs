@@ -411,7 +411,7 @@ fn a_renamed_vm_stays_disabled_and_keeps_what_the_cluster_knows_of_it() {
     let services = cluster.state.assignments(ONE, cluster.state.index()).services;
     let shop = services.get(&ServiceName::vm("shop").unwrap()).unwrap().clone();
     let own = shop.definition.unwrap();
-    assert_eq!((shop.state, own.choices, own.former_name), (ServiceState::Disabled, Some(choices), Some(a())));
+    assert_eq!((shop.state, own.choices, own.former_name), (ServiceState::Disabled, choices, Some(a())));
     assert_eq!(shop.local_state.unwrap().carried.get(&Part::Tpm), carried.as_ref());
     assert_eq!(cluster.alarm_texts(), [""; 0]);
 }

@@ -7,12 +7,12 @@ use super::sequences::rolls;
 use super::written::Dice;
 use belay_engine::state::State;
 use belay_proto::entry::{Entry, EntryPayload};
-use belay_proto::{FeatureGate, Protocol, ServiceName, Since};
+use belay_proto::{Protocol, ReplayRule, ServiceName, Since};
 
 /// The entry as a member sends it beside members that know no newer protocol, if it does.
 fn beside_the_release(entry: Entry, protocol: Protocol) -> Option<Entry> {
     // Without services in force, no driver lists them.
-    if !protocol.has(FeatureGate::ServicesRun)
+    if !protocol.has(ReplayRule::ServicesRun)
         && matches!(&entry.what, EntryPayload::Inventory { kind, .. } if kind == ServiceName::RESOURCE_GROUP)
     {
         return None;

@@ -104,3 +104,11 @@ fn code_asks_for_a_rule_and_compares_no_protocols() {
     }
     refuse("ask Protocol::has for a rule of proto/src/feature_gates.rs, or Protocol::carries for a value", &broken);
 }
+
+#[test]
+fn only_code_that_applies_entries_knows_the_rules_of_old_stores() {
+    let homes = ["proto/src/", "config/src/reader/", "engine/src/state/", "engine/src/plan/", "engine/src/overview/"];
+    let is_elsewhere = |path: &str| path.contains("/src/") && !homes.iter().any(|home| path.starts_with(home));
+    let strays = files().into_iter().filter(|file| is_elsewhere(&file.path) && file.text.contains("ReplayRule"));
+    refuse("every running cluster has all replay rules", &Vec::from_iter(strays.map(|file| file.path.clone())));
+}

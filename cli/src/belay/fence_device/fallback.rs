@@ -58,7 +58,7 @@ pub(super) fn run(socket: &Path, choice: Fallback, console: &mut Console) -> Res
             (use_watchdog, approval)
         }
         Fallback::Ceph { aliases, approval } => {
-            let edits = super::ceph::set_up(socket, &old.cluster, &aliases, approval.dry_run)?;
+            let edits = super::ceph::set_up(&old.cluster, &aliases, approval.dry_run)?;
             console.print(super::ceph::EXPLANATION)?;
             // Explain how to remove the key only while no fence device uses it. After that, removing it would keep
             // hosts from unfencing themselves.

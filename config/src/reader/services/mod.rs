@@ -1,6 +1,6 @@
 //! Reads `<service>` elements, which are resource groups.
 //!
-//! Before the feature gate [`FeatureGate::ServicesRun`], Belay ignored these elements, and an active configuration must
+//! Before the feature gate [`ReplayRule::ServicesRun`], Belay ignored these elements, and an active configuration must
 //! stay readable after an upgrade. So nothing here refuses a file. Within [`Findings::of_service`], an error is
 //! recorded as a mistake, and the first one becomes the group's *flaw*, which keeps only that group from starting.
 //!
@@ -30,7 +30,7 @@ use super::xml::{self, Xml};
 use crate::model::{FailoverDomain, Policy, Service, ServiceKind};
 use crate::secret;
 use belay_proto::tree::{Resource, ResourceGroup};
-use belay_proto::{FeatureGate, Protocol, ServiceName, Span};
+use belay_proto::{Protocol, ReplayRule, ServiceName, Span};
 use catalog::Catalog;
 use placed::Placed;
 use std::collections::BTreeMap;
@@ -49,7 +49,7 @@ pub(super) fn read<'a>(
     (services, elements): (&mut BTreeMap<ServiceName, Service>, &mut Elements<'a>),
     findings: &mut Findings<'_>,
 ) -> Option<Xml<'a>> {
-    if !protocol.has(FeatureGate::ServicesRun) {
+    if !protocol.has(ReplayRule::ServicesRun) {
         ignore(rm, findings);
         return None;
     }

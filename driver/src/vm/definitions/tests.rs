@@ -1,6 +1,7 @@
 use super::baseline::with_changed_disks;
 use super::*;
 use crate::vm::job::Kind;
+use belay_config::definition::VmDefinition;
 use belay_proto::OwnershipEpoch;
 use belay_proto::agent::{DomainDefinition, FaultKind};
 use belay_proto::disks::KnownDisk;
@@ -467,7 +468,7 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
     let mac = |last: u8| with(&format!("<mac address='52:54:00:00:00:0{last}'/>"));
     for (by_belay, now, is_replaced) in [(2, 2, true), (1, 1, false), (1, 2, false)] {
         let mut host = Host::new();
-        (host.own().define, host.own().text, host.own().choices) = (true, Some(with("")), Some(Default::default()));
+        (host.own().define, host.own().text) = (true, Some(with("")));
         host.settled = false;
         host.look();
         host.settled = true;
@@ -475,7 +476,7 @@ fn the_owner_replaces_a_second_mac_address_unless_an_administrator_chose_it() {
         host.definitions.baselines.insert(host.assigned.service.clone(), baseline);
         (host.libvirt.running, host.libvirt.persistent) = (Some(mac(1)), Some(mac(now)));
         let Some(Next::Report(EntryPayload::Choices { choices, .. })) = host.look() else { panic!("no choices") };
-        host.own().choices = Some(choices);
+        host.own().choices = choices;
         assert_eq!(matches!(host.look(), Some(Next::Call(CallKind::Define { .. }))), is_replaced);
     }
 }

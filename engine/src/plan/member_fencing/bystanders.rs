@@ -11,7 +11,7 @@ use crate::state::services::IndexKey;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use crate::state::services::stored_reasons::MoveWait;
 use belay_proto::text::clean;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a starting VM counts as working. If a start takes longer although libvirt responds, it is stuck, most
@@ -117,7 +117,7 @@ fn unmanaged<'a>(overview: Overview<'_>, node: &'a NodeRecord) -> BTreeSet<&'a s
     let removed = node.left_behind.iter().filter(may_run).map(ServiceName::name);
     // Only libvirt can take a domain off the list of unmanaged ones, so without it, go by the processes too.
     let has_exited = |domain: &&str| {
-        overview.context.has(FeatureGate::ExitedGuestsSpareNoHost)
+        overview.context.has(ReplayRule::ExitedGuestsSpareNoHost)
             && ServiceName::vm(domain).is_ok_and(|name| !may_run(&&name))
     };
     let listed = node.unmanaged_vms(overview.context).into_iter().map(|vm| vm.name.as_str());

@@ -6,7 +6,7 @@ use crate::overview::Overview;
 use crate::state::State;
 use crate::state::fencing::methods::Purpose;
 use crate::state::membership::record::{NodeRecord, NodeState};
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
 
 /// Why fencing a member would not recover any service, or is not allowed at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,5 +82,5 @@ pub(super) fn held_until(state: &State, id: NodeId) -> Option<Timestamp> {
     let Overview { context, services, .. } = state.overview();
     let starts = services.on(id).filter(|(_, record)| record.phase == Phase::Starting { owner: id });
     let until = starts.filter_map(|(_, record)| record.transition).max()? + Span::seconds(1);
-    (until > context.time && context.has(FeatureGate::HostsVoteUntilFenced)).then_some(until)
+    (until > context.time && context.has(ReplayRule::HostsVoteUntilFenced)).then_some(until)
 }

@@ -40,7 +40,7 @@ use crate::state::State;
 use crate::state::decision::{Cause, Decision, HostOrder, ServiceOrder};
 use crate::state::membership::record::{Evacuation, NodeRecord};
 use belay_proto::text::several;
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
 use bystanders::Bystander;
 pub(crate) use cluster::NoGain;
 pub(crate) use outages::{Fault, Gain, Outage};
@@ -96,7 +96,7 @@ impl FencingAssessment<'_> {
 }
 
 fn run(draft: &mut Draft<'_>) {
-    if !draft.protocol().has(FeatureGate::FencingIsWeighed) {
+    if !draft.protocol().has(ReplayRule::FencingIsWeighed) {
         return super::run(released::PLANS, draft);
     }
     if let Some(id) = released::needed_again(draft) {
@@ -107,7 +107,7 @@ fn run(draft: &mut Draft<'_>) {
 }
 
 fn fence(draft: &mut Draft<'_>) {
-    if draft.protocol().has(FeatureGate::FencingIsWeighed) {
+    if draft.protocol().has(ReplayRule::FencingIsWeighed) {
         take_steps(draft, |steps| steps.iter().any(is_fencing));
     }
 }
@@ -207,7 +207,7 @@ fn end_of(evacuation: &Evacuation, assessment: &FencingAssessment<'_>, outage: &
 }
 
 fn due(state: &State) -> Option<Timestamp> {
-    if !state.protocol().has(FeatureGate::FencingIsWeighed) {
+    if !state.protocol().has(ReplayRule::FencingIsWeighed) {
         return super::due(released::PLANS, state);
     }
     let mut moments = vec![super::due(&[unresponsive_libvirt::PLAN], state)];

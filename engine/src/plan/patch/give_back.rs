@@ -27,7 +27,7 @@ use crate::state::services::record::ServiceRecord;
 use belay_proto::check::FindingKind;
 use belay_proto::patch::{PatchStep, PatchTask};
 use belay_proto::text::several;
-use belay_proto::{FeatureGate, NodeMode, ServiceName, Timestamp};
+use belay_proto::{NodeMode, ReplayRule, ServiceName, Timestamp};
 
 pub(in crate::plan) const PLAN: Plan = Plan { run, due };
 
@@ -56,7 +56,7 @@ fn holding(state: &State) -> Option<HostUpdate<'_>> {
     let node = update.node()?;
     let holds =
         node.mode.current == NodeMode::Maintenance && node.mode.reason == MODE_REASON && update.run.choice.is_none();
-    (holds && state.protocol().has(FeatureGate::PatchGivesItsHostBack)).then_some(update)
+    (holds && state.protocol().has(ReplayRule::PatchGivesItsHostBack)).then_some(update)
 }
 
 impl<'a> HostUpdate<'a> {

@@ -37,7 +37,7 @@ use crate::state::services::stored_reasons::MoveWait;
 use belay_proto::check::FindingKind;
 use belay_proto::patch::{PatchOrder, PatchStep, PatchTask};
 use belay_proto::text::several;
-use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -112,7 +112,7 @@ pub(crate) fn order_for(state: &State, me: NodeId) -> Option<PatchOrder> {
         .filter(|update| update.run.awaited.contains(&me) && state.overview().membership.is_online(me))?;
     update.run.order.filter(|order| match order.task {
         // A paused run may have to give its host back (`give_back.rs`), and the `after` hooks must run before that.
-        PatchTask::After if state.protocol().has(FeatureGate::PatchGivesItsHostBack) => true,
+        PatchTask::After if state.protocol().has(ReplayRule::PatchGivesItsHostBack) => true,
         _ if update.run.paused.is_some() => false,
         PatchTask::Ready | PatchTask::After => true,
         PatchTask::Before | PatchTask::Update | PatchTask::Reboot => {
@@ -248,7 +248,7 @@ impl<'a> HostUpdate<'a> {
         // After a failed migration, the target may have filled up. No retry is scheduled in that case, so
         // `moves.rounds` would never reach `FAILED_ROUNDS`.
         let has_no_next_round = record.moves.failure.is_none()
-            || record.moves.retry_at.is_none() && self.state.protocol().has(FeatureGate::PatchWaitsForRestartedVms);
+            || record.moves.retry_at.is_none() && self.state.protocol().has(ReplayRule::PatchWaitsForRestartedVms);
         let has_no_host = has_no_next_round && self.has_lasted(SETTLES_WITHIN) && self.migrating().next().is_none();
         (has_no_host || record.moves.rounds >= FAILED_ROUNDS)
             .then(|| format!("{name}: {}", wait.stored_text(self.state.overview().context)))

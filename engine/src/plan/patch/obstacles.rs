@@ -9,7 +9,7 @@ use crate::state::membership::record::NodeState;
 use belay_proto::check::{FindingKind, Found};
 use belay_proto::patch::PatchStep;
 use belay_proto::text::several;
-use belay_proto::{FeatureGate, NodeId, NodeMode};
+use belay_proto::{NodeId, NodeMode, ReplayRule};
 
 impl State {
     /// Why the other hosts could not do without this one now: they would lack quorum, or capacity for its services.
@@ -140,7 +140,7 @@ impl HostUpdate<'_> {
     pub(super) fn new_finding(self, counts: fn(FindingKind) -> bool) -> Option<String> {
         let baseline = self.run.baseline_findings.get(&self.host).map_or(&[][..], Vec::as_slice);
         let (now, by_kind) =
-            (&self.node()?.check.found, self.state.overview().context.has(FeatureGate::FindingsAreComparedByKind));
+            (&self.node()?.check.found, self.state.overview().context.has(ReplayRule::FindingsAreComparedByKind));
         let is_known = |new: &Found| is_among(new, baseline) || by_kind && is_reworded(new, now, baseline);
         let new = now.iter().find(|found| counts(found.finding.kind) && !is_known(found))?;
         let names = [new.vms.as_slice(), &new.services].concat();

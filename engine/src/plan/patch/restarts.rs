@@ -12,7 +12,7 @@
 use super::{HostUpdate, SETTLES_WITHIN, StepResult, pause_for, wait_for};
 use crate::life::{Phase, StartWhen};
 use crate::state::stored_text;
-use belay_proto::{FeatureGate, ServiceName, Span, Timestamp};
+use belay_proto::{ReplayRule, ServiceName, Span, Timestamp};
 
 /// The time that a restarted VM gets on top of `--watch` to start and to pass its `status_program`.
 const BOOTS_WITHIN: Span = Span::seconds(600);
@@ -81,7 +81,7 @@ impl<'a> HostUpdate<'a> {
     /// The other VMs in this VM's anti-affinity rules, as pairs of rule name and VM.
     fn replicas(self, name: &ServiceName) -> impl Iterator<Item = (&'a String, &'a ServiceName)> {
         let context = self.state.overview().context;
-        let config = if context.has(FeatureGate::PatchWaitsForRestartedVms) { context.cluster() } else { None };
+        let config = if context.has(ReplayRule::PatchWaitsForRestartedVms) { context.cluster() } else { None };
         let rules =
             context.rules().of_service(name).rules.iter().filter_map(move |at| config?.placement.affinities.get(*at));
         let all = rules.filter(|rule| !rule.together).flat_map(|rule| rule.vms.iter().map(move |vm| (&rule.name, vm)));

@@ -17,7 +17,7 @@ use crate::state::State;
 use belay_config::definition::{Comparison, ReplacedImage, differ_only_in_disks, replaced_image};
 use belay_proto::entry::ServiceRequest;
 use belay_proto::text::{clean, word};
-use belay_proto::{DefinitionText, FeatureGate, Protocol, ServiceName};
+use belay_proto::{DefinitionText, FeatureGate, Protocol, ReplayRule, ServiceName};
 use serde::{Deserialize, Serialize};
 
 /// What has happened since a change was made in libvirt. Not recorded before protocol 14.
@@ -101,7 +101,7 @@ impl State {
             return None;
         };
         let runs = self.services.get(vm).is_some_and(|it| matches!(it.phase, Phase::Started { .. }) && !it.frozen);
-        if !runs || !self.context.has(FeatureGate::LeftImagesHoldStarts) {
+        if !runs || !self.context.has(ReplayRule::LeftImagesHoldStarts) {
             return None;
         }
         let record = self.definitions.get(vm)?;

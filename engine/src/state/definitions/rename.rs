@@ -10,7 +10,7 @@ use crate::state::services::record::ServiceRecord;
 use belay_config::definition::VmDefinition;
 use belay_proto::history::EventName;
 use belay_proto::local_state::{LocalStateItem, Part};
-use belay_proto::{DefinitionText, FeatureGate, ServiceName};
+use belay_proto::{DefinitionText, ReplayRule, ServiceName};
 use std::collections::BTreeMap;
 
 /// A VM's state under its old name, captured before the new configuration drops it.
@@ -36,7 +36,7 @@ impl State {
     /// The VMs that these definitions would rename. If the old name remains in the configuration, `renamed::refusal`
     /// rejects the change.
     pub(in crate::state) fn renames(&self, definitions: &BTreeMap<ServiceName, DefinitionText>) -> Vec<Rename> {
-        if !self.context.has(FeatureGate::RenamedVmsKeepTheirPast) {
+        if !self.context.has(ReplayRule::RenamedVmsKeepTheirPast) {
             return Vec::new();
         }
         let added = definitions.iter().filter(|(vm, _)| !self.services.contains_key(vm));

@@ -14,7 +14,7 @@ use belay_config::definition::{VmDefinition, known_disks, replaced_image};
 use belay_proto::disks::KnownDisks;
 use belay_proto::history::EventName;
 use belay_proto::text::word;
-use belay_proto::{DefinitionText, FeatureGate, NodeId, Protocol, ServiceName};
+use belay_proto::{DefinitionText, NodeId, Protocol, ReplayRule, ServiceName};
 use std::collections::BTreeMap;
 
 /// How many lost changes are kept per VM. A limit is needed because a script may change a VM after every start.
@@ -60,7 +60,7 @@ impl FoundDefinition {
 impl DefinitionEditor<'_> {
     /// Whether the definition of a VM is in a file, and hosts report its changes in libvirt.
     pub(super) fn keeps_changes_besides_file(&self, vm: &ServiceName) -> bool {
-        self.context.has(FeatureGate::VmsComeBackAsTheyWere) && self.has_file(vm) && self.definitions.file(vm).is_none()
+        self.context.has(ReplayRule::VmsComeBackAsTheyWere) && self.has_file(vm) && self.definitions.file(vm).is_none()
     }
 
     pub(super) fn can_be_found(&self, vm: &ServiceName, text: &DefinitionText) -> bool {
@@ -85,7 +85,7 @@ impl DefinitionEditor<'_> {
         if let Some(text) = text.filter(|text| !is_reverted((*text).clone())) {
             let mut missed = reported.as_ref().map(|found| found.missed).unwrap_or_default();
             // The report may arrive after the outcome of the start that has overwritten the change.
-            missed.start |= self.context.has(FeatureGate::LeftImagesHoldStarts)
+            missed.start |= self.context.has(ReplayRule::LeftImagesHoldStarts)
                 && self.services.get(vm).is_some_and(|record| matches!(record.phase, Phase::Started { .. }));
             self.set_aside(from, vm, text, missed);
         }
@@ -117,7 +117,7 @@ impl DefinitionEditor<'_> {
 
     /// Applies a VM's new disks to the changes that have not been adopted or reverted yet.
     pub(super) fn update_changes(&mut self, vm: &ServiceName, disks: &KnownDisks) {
-        if !self.context.has(FeatureGate::VmsComeBackAsTheyWere) {
+        if !self.context.has(ReplayRule::VmsComeBackAsTheyWere) {
             return;
         }
         let protocol = self.context.protocol;

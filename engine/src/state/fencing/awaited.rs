@@ -13,7 +13,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
 
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ impl State {
         // `fate` only accepts a proof that is at least a second later than the failure.
         let lost = self.membership.get(node).filter(|record| matches!(record.node_state, NodeState::Lost { .. }));
         let earliest = match lost {
-            Some(record) if self.context.has(FeatureGate::LockManagersNeedNewProof) => record.since - Span::seconds(1),
+            Some(record) if self.context.has(ReplayRule::LockManagersNeedNewProof) => record.since - Span::seconds(1),
             _ => Timestamp::default(),
         };
         let failed = (time - failed_ago).max(earliest);

@@ -15,7 +15,7 @@ use belay_config::definition::CephMonitors;
 use belay_config::model::{Definition, FenceDevice, Method};
 use belay_proto::entry::FenceOutcome;
 use belay_proto::text::clean;
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ReplayRule, ServiceName};
 use std::collections::BTreeMap;
 
 /// The addresses of a host to put on the blocklist.
@@ -36,7 +36,7 @@ fn addresses(membership: &Membership, node: NodeId) -> Vec<String> {
 /// a power cut.
 pub(crate) fn devices_for(context: &Context, membership: &Membership, node: NodeId) -> BTreeMap<String, FenceDevice> {
     let mut devices = context.cluster().map(|config| config.fence_devices.clone()).unwrap_or_default();
-    let has_rule = context.has(FeatureGate::BlocklistsFence);
+    let has_rule = context.has(ReplayRule::BlocklistsFence);
     for device in devices.values_mut().filter(|device| device.is_blocklist()) {
         let list = if has_rule { addresses(membership, node).join(",") } else { String::new() };
         device.arguments.push(("addresses".to_owned(), list));
@@ -51,7 +51,7 @@ pub(super) fn method_of<'a>(context: &'a Context, node: NodeId, outcome: &FenceO
     };
     let (config, host) = context.cluster().zip(context.host(node))?;
     let method = host.methods.iter().find(|method| method.name == *name && config.relies_on_blocklist(host, method))?;
-    context.has(FeatureGate::BlocklistsFence).then_some(method)
+    context.has(ReplayRule::BlocklistsFence).then_some(method)
 }
 
 impl State {
@@ -81,7 +81,7 @@ impl State {
         let is_blocklist = |name: &&String| config.fence_devices.get(*name).is_some_and(FenceDevice::is_blocklist);
         let unfences =
             method.devices.iter().map(|used| &used.fence_device).filter(is_blocklist).all(|it| host.opens_with(it));
-        let why = if !self.context.has(FeatureGate::BlocklistsFence) {
+        let why = if !self.context.has(ReplayRule::BlocklistsFence) {
             "Belay is older on some hosts".to_owned()
         } else if self.context.two_node() {
             "each of two hosts could blocklist the other".to_owned()

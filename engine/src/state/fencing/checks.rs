@@ -5,7 +5,7 @@ use super::methods::Purpose;
 use crate::state::State;
 use belay_config::Validated;
 use belay_config::model::{Cluster, Method};
-use belay_proto::{FeatureGate, NodeId, Span};
+use belay_proto::{NodeId, ReplayRule, Span};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ impl State {
     fn comparable_config(&self) -> Option<Arc<Validated>> {
         self.context
             .config()
-            .filter(|old| self.context.has(FeatureGate::ChangesOfFencingAreChecked) && !old.hides_fence_devices())
+            .filter(|old| self.context.has(ReplayRule::ChangesOfFencingAreChecked) && !old.hides_fence_devices())
             .cloned()
     }
 
@@ -126,7 +126,7 @@ impl State {
             let fsid = |config: &Cluster, name: &str| {
                 config.fence_devices.get(name)?.arguments.iter().find(|it| it.0 == "fsid").cloned()
             };
-            if self.context.has(FeatureGate::BlocklistsFence)
+            if self.context.has(ReplayRule::BlocklistsFence)
                 && blocklists.any(|it| !was.opens_with(&it.name) || fsid(&old, &it.name) != fsid(new, &it.name))
             {
                 self.membership.blocklist_changes(node.id);

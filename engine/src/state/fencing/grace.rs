@@ -18,7 +18,7 @@ use crate::state::State;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_config::Cluster;
 use belay_proto::witness::Pulse;
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The members have read the heartbeat of a dead host this long after its loss.
@@ -111,7 +111,7 @@ impl State {
         let has_vms = if context.two_node() { membership.iter().any(runs_vms) } else { runs_vms((node, record)) };
         // An attempt that has begun while the host was in the ring may be the reason why it has left.
         let is_being_fenced = fencing.victim(node).is_some_and(|victim| fencing.attempts(node) >= victim.first_attempt);
-        if context.has(FeatureGate::LostHostsGetTime)
+        if context.has(ReplayRule::LostHostsGetTime)
             && record.node_state == (NodeState::Lost { host_alive: false })
             && record.grace.is_none()
             && has_vms

@@ -5,7 +5,7 @@
 //! somebody else has switched off, and would leave it off.
 
 use super::{Context, Fencing, Membership};
-use belay_proto::{FeatureGate, NodeId, Span};
+use belay_proto::{NodeId, ReplayRule, Span};
 
 /// How long a command can be on its way. This is an agent's usual timeout.
 const CARRIED_OUT_WITHIN: Span = Span::seconds(60);
@@ -18,7 +18,7 @@ impl Fencing {
         let may_have_switched = self.attempts(node) >= victim.first_attempt
             && head_start_ends.is_none_or(|at| at <= context.time)
             && self.grace_until(context, membership, node).is_none();
-        if may_have_switched && context.has(FeatureGate::BmcsMayFalter) {
+        if may_have_switched && context.has(ReplayRule::BmcsMayFalter) {
             self.late_offs.insert(node, context.time + CARRIED_OUT_WITHIN);
         }
     }

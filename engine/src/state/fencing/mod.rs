@@ -63,7 +63,7 @@ use awaited::Awaited;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::fence_fault::MethodFault;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{FeatureGate, NodeId, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, RequestId, Span, Timestamp};
 use methods::wrong_devices::{self, MiswiringEvidence, WrongDevices};
 use on_request::FenceRequest;
 use proof::FencedProof;
@@ -306,7 +306,7 @@ impl Fencing {
         };
         let id = context.note_step(node_event(EventName::FencingAttempted, node, text), is_requested, cause);
         victim.no_method = false;
-        victim.was_on |= context.has(FeatureGate::SlowDevicesAreVerified)
+        victim.was_on |= context.has(ReplayRule::SlowDevicesAreVerified)
             && membership.node_state(node) == Some(&NodeState::Lost { host_alive: true });
         victim.cause = Some(id);
         let reset_at = membership.get(node).and_then(watchdog::reset_within).map(|within| context.time + within);

@@ -26,7 +26,7 @@ use crate::state::membership::record::{NodeRecord, NodeState};
 use crate::state::services::IndexKey;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{Code, FeatureGate, NodeId, RequestId, Span, Timestamp};
+use belay_proto::{Code, NodeId, ReplayRule, RequestId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -128,7 +128,7 @@ impl Fencing {
         lost: &[NodeId],
     ) -> String {
         let name = context.node_name(node);
-        if !context.has(FeatureGate::WrongDevicesAreRemembered) {
+        if !context.has(ReplayRule::WrongDevicesAreRemembered) {
             return format!(
                 "{name} still runs, and another host is lost instead: the fence device may belong to that one. Stop all \
                  fencing at once with: belay disarm --for 1h --reason devices"
@@ -140,7 +140,7 @@ impl Fencing {
         let lost: Vec<String> = lost.iter().map(|hit| context.node_name(*hit)).collect();
         let acks: Vec<String> = lost.iter().map(|hit| format!("belay ack-fence {hit}")).collect();
         let (lost, acks) = (lost.join(", "), acks.join("; "));
-        if context.has(FeatureGate::EvidenceClearsDevices) {
+        if context.has(ReplayRule::EvidenceClearsDevices) {
             return format!(
                 "{name} still runs, and {lost} is lost instead: the fence device may belong to that host. Belay only reads the \
                  devices of both now. If {lost} stays lost, make sure that it is off, and run: {acks}. Then switch it on yourself"
@@ -178,7 +178,7 @@ impl State {
     /// Begins to fence a member because of a fault on it. `event` records the reason.
     pub(in crate::state) fn fence_for_fault(&mut self, node: NodeId, event: EventId) {
         self.membership.decide_fencing(&self.context, node);
-        if self.context.has(FeatureGate::HostsVoteUntilFenced) {
+        if self.context.has(ReplayRule::HostsVoteUntilFenced) {
             self.exclude(node, false, event);
             self.fencing.asked.insert(node, FenceRequest { request: None, off: None, tests: BTreeSet::new() });
         }
@@ -220,7 +220,7 @@ impl State {
             FenceEnd::Failed(failure) => (Code::Failure, failure),
             FenceEnd::StillAnswers => {
                 if let Some(method) = asked.off.as_ref().and_then(|off| method_of(&off.outcome)) {
-                    let evidence = if self.context.has(FeatureGate::EvidenceClearsDevices) {
+                    let evidence = if self.context.has(ReplayRule::EvidenceClearsDevices) {
                         MiswiringEvidence::StayedInRing { at: self.context.time }
                     } else {
                         MiswiringEvidence::Answered
@@ -246,7 +246,7 @@ impl State {
             None => (EventName::HostStays, "does not give up"),
         };
         self.context.note(node_event(happened, node, format!("{name} {what}: {text}")), cause);
-        if self.context.has(FeatureGate::HostsVoteUntilFenced) {
+        if self.context.has(ReplayRule::HostsVoteUntilFenced) {
             self.cancel_fault_fencing(node);
         }
         if has_failed && asked.request.is_none() {
@@ -257,7 +257,7 @@ impl State {
             // treated like any other absent host, with the usual grace period.
             self.fencing.expect_late_off(&self.context, &self.membership, node);
             self.fencing.victims.remove(&node);
-        } else if self.context.has(FeatureGate::FailedRequestsRestoreFenceDelay) {
+        } else if self.context.has(ReplayRule::FailedRequestsRestoreFenceDelay) {
             self.fencing.restore_delay(&self.context, &self.membership, node);
         }
         if let Some(id) = asked.request {

@@ -10,7 +10,7 @@ use crate::state::membership::record::NodeRecord;
 use belay_config::model::{BmcOnly, Cluster, Device, Method, Node, UnprovenFencing, WatchdogUse};
 
 use belay_proto::entry::{DeviceProblem, FenceOutcome};
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 use serde::{Deserialize, Serialize};
 
 const BMC_ALONE: &str = "its BMC alone does not cover a loss of power";
@@ -205,7 +205,7 @@ impl<'a> Overview<'a> {
                 let is_supply =
                     |used: &&Device| self.context.host(node).is_some_and(|host| config.is_power_switch(host, used));
                 let mut supplies = method.devices.iter().filter(is_supply);
-                let has_supply = self.context.has(FeatureGate::SuppliesMayBeOff)
+                let has_supply = self.context.has(ReplayRule::SuppliesMayBeOff)
                     && supplies.any(|used| problem_of(&used.fence_device).is_none());
                 let is_serious =
                     |it: &&DeviceProblem| !(has_supply && it.says_off) && problems().any(|own| own == Some(*it));
@@ -218,7 +218,7 @@ impl<'a> Overview<'a> {
 
 /// Marks a host as untested if a new configuration changes the outlets through which it was last fenced.
 pub(super) fn forget_outdated_tests(context: &Context, membership: &mut Membership, old: &Cluster, new: &Cluster) {
-    if !context.has(FeatureGate::WrongDevicesAreRemembered) {
+    if !context.has(ReplayRule::WrongDevicesAreRemembered) {
         return;
     }
     // The first method is the one that a test tries.

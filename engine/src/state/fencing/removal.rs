@@ -8,7 +8,7 @@ use super::silence::{Claim, NoSignOfLife};
 use crate::state::State;
 use crate::state::membership::record::NodeState;
 use belay_config::model::Cluster;
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ReplayRule, ServiceName};
 
 impl State {
     /// The lost hosts that this text of `cluster.conf` would remove, causing their services to start elsewhere.
@@ -24,7 +24,7 @@ impl State {
 
     /// Why a configuration must not remove one of its hosts yet.
     pub(in crate::state) fn removal_refusal(&self, config: &Cluster) -> Option<String> {
-        if !self.context.has(FeatureGate::RemovalsAreChecked) {
+        if !self.context.has(ReplayRule::RemovalsAreChecked) {
             return None;
         }
         self.removed_with_services(config).find_map(|(id, service)| {

@@ -9,7 +9,7 @@ use super::super::journal::node_event;
 use super::{Fencing, MiswiringEvidence};
 use belay_proto::entry::SignOfLife;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 impl Fencing {
     /// Applies a sign of life reported by the member that is fencing a host.
@@ -25,15 +25,13 @@ impl Fencing {
         // A host that is fenced on request is expected to respond, so its links are not worth an event.
         if matches!(sign, SignOfLife::Links { .. })
             && self.is_asked_for(node)
-            && context.has(FeatureGate::ExpectedSignsOfLifeAreIgnored)
+            && context.has(ReplayRule::ExpectedSignsOfLifeAreIgnored)
         {
             return;
         }
         // The same holds for a host that the cluster has decided to fence because of a fault.
         let gave_up = membership.get(node).is_some_and(|record| record.hanging_storage.fencing_decided().is_some());
-        if matches!(sign, SignOfLife::Links { .. })
-            && gave_up
-            && context.has(FeatureGate::ExpectedSignsOfLifeAreIgnored)
+        if matches!(sign, SignOfLife::Links { .. }) && gave_up && context.has(ReplayRule::ExpectedSignsOfLifeAreIgnored)
         {
             return;
         }
@@ -61,7 +59,7 @@ impl Fencing {
                 (EventName::WrongFenceDevice, text)
             }
             SignOfLife::PoweredOn { device } => {
-                victim.was_on |= context.has(FeatureGate::SlowDevicesAreVerified);
+                victim.was_on |= context.has(ReplayRule::SlowDevicesAreVerified);
                 (EventName::LostHostIsOn, format!("{name} is lost, and its fence device {device} says that it is on"))
             }
             SignOfLife::Links { up, down } if up.is_empty() => {

@@ -8,7 +8,7 @@
 use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::membership::Membership;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 /// What a proof claims about a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,6 @@ impl NoSignOfLife {
         let answers =
             claim == Claim::Off && membership.is_in_ring(node) && !mutant::is(Mutant::RingMemberIsConfirmedOff);
         let may_write = claim != Claim::FabricFenced && context.witness_objects(membership, node);
-        (!may_write && (!answers || !context.has(FeatureGate::ProofsYieldToSignsOfLife))).then_some(Self(()))
+        (!may_write && (!answers || !context.has(ReplayRule::ProofsYieldToSignsOfLife))).then_some(Self(()))
     }
 }

@@ -17,7 +17,7 @@ use crate::state::journal::node_event;
 use belay_config::model::Device;
 
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
 use std::collections::BTreeMap;
 
 /// The maximum number of attempts to power a fenced host on, by all members together.
@@ -108,7 +108,7 @@ impl Fencing {
             return;
         }
         let (name, by, last) = (context.node_name(node), context.node_name(from), task.tries >= SWITCH_ON_ATTEMPTS);
-        let is_apart = context.has(FeatureGate::AgentOutputIsApart);
+        let is_apart = context.has(ReplayRule::AgentOutputIsApart);
         let (stage, happened, text) = match failure {
             None => {
                 let text = format!("{by} has switched {name} on again; it takes VMs once its belayd is back");

@@ -13,7 +13,7 @@ use belay_proto::entry::{
 };
 use belay_proto::witness::Report;
 use belay_proto::witness::hand_over::Progress;
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{FeatureGate, NodeId, ReplayRule, ServiceName};
 use std::collections::BTreeMap;
 
 /// An entry, and what the state knew of hosts before it.
@@ -59,7 +59,7 @@ impl<'a> Evidence<'a> {
             EntryPayload::Request { request: Request::Cluster(ClusterRequest::Configure { .. }), .. }
         );
         let removed = (matches!(self.entry.what, EntryPayload::Config { .. })
-            || by_command && context.has(FeatureGate::RemovalsAreChecked))
+            || by_command && context.has(ReplayRule::RemovalsAreChecked))
             && context.cluster().is_some_and(|config| !config.nodes.contains_key(&node));
         let clean_start = || context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
         self.proven.contains(&node)
@@ -138,7 +138,7 @@ fn proven(state: &State, entry: &Entry) -> Vec<NodeId> {
         } => {
             let absent = state.membership.get(*node).is_some_and(|known| !known.in_view());
             let refuted = !storage_cut_off
-                && state.context.has(FeatureGate::RingMembersAreNotOff)
+                && state.context.has(ReplayRule::RingMembersAreNotOff)
                 && state.membership.is_in_ring(*node);
             (absent && !refuted).then_some(*node).into_iter().collect()
         }

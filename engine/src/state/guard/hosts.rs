@@ -9,7 +9,7 @@ use crate::state::fencing::Victim;
 use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 impl State {
     /// Rolls back decisions about hosts that violate an invariant.
@@ -38,7 +38,7 @@ impl State {
         let attempt = victim.attempt.as_ref().filter(|attempt| attempt.decided == self.context.index)?;
         // The fencing member must be present and not a victim itself, so that the hosts cannot all be fenced at once.
         let online = self.membership.node_state(attempt.by) == Some(&NodeState::Online)
-            || self.context.has(FeatureGate::LeavingMembersFence) && self.membership.is_present(attempt.by);
+            || self.context.has(ReplayRule::LeavingMembersFence) && self.membership.is_present(attempt.by);
         let able = attempt.by != node && online && self.fencing.victim(attempt.by).is_none();
         let by = self.context.node_name(attempt.by);
         (!able).then(|| format!("{by} is to fence it, which is absent or must be fenced itself"))

@@ -10,7 +10,7 @@ use crate::state::membership::record::NodeState;
 use crate::state::services::Services;
 use crate::state::services::record::ServiceRecord;
 use belay_config::model::{Cluster, Policy};
-use belay_proto::{FeatureGate, NodeId, NodeMode, ServiceName};
+use belay_proto::{NodeId, NodeMode, ReplayRule, ServiceName};
 use std::collections::BTreeMap;
 
 /// A placement that the entry has decided.
@@ -103,7 +103,7 @@ fn broken(overview: Overview<'_>, config: &Cluster, placed: &Placed, loads: &BTr
     // Resuming a guest that was paused by a migration also uses the phase `Starting`. Rejecting that for a missing
     // dependency would leave the guest paused.
     let resumes = overview.services.get(&placed.name).is_some_and(|record| record.resumes);
-    let starts = placed.starts && !(resumes && overview.context.has(FeatureGate::HaltedGuestsResumeWithoutDependency));
+    let starts = placed.starts && !(resumes && overview.context.has(ReplayRule::HaltedGuestsResumeWithoutDependency));
     if let Some(other) = policy.depend.as_ref().filter(|other| starts && is_missing(overview.services, other)) {
         return Some(format!("it is to start on {host_name} without {other}, which it depends on"));
     }
@@ -172,7 +172,7 @@ fn against_rule(overview: Overview<'_>, config: &Cluster, placed: &Placed) -> Op
 /// one VM at a time, so the rule cannot hold after each step.
 fn joins_its_group(overview: Overview<'_>, placed: &Placed) -> bool {
     let mut others = overview.group(&placed.name);
-    overview.context.has(FeatureGate::GroupsGatherOneByOne)
+    overview.context.has(ReplayRule::GroupsGatherOneByOne)
         && placed.from.is_some()
         && others.any(|(_, other)| other.destination() == Some(placed.to))
 }

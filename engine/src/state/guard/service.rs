@@ -6,7 +6,7 @@ use crate::overview::Overview;
 use crate::state::membership::record::NodeState;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::entry::{EntryPayload, Observation};
-use belay_proto::{FeatureGate, NodeId, ServiceName};
+use belay_proto::{NodeId, ReplayRule, ServiceName};
 
 /// A violated invariant, and a description of the violation.
 type Broken = Option<(Invariant, String)>;
@@ -78,7 +78,7 @@ fn judge_start(
         return Some((invariant, format!("it is to start on {here}, and {there} may have it")));
     }
     // A paused guest may be resumed on a host that is leaving. It is moved off that host afterwards.
-    let goes_on = after.resumes && overview.context.has(FeatureGate::SearchesKeepTheirHost);
+    let goes_on = after.resumes && overview.context.has(ReplayRule::SearchesKeepTheirHost);
     if !(overview.membership.is_online(owner) || goes_on && overview.membership.is_present(owner)) {
         return Some((
             Invariant::S2,
@@ -89,7 +89,7 @@ fn judge_start(
     // request counts as lost, but can still answer in this entry.
     let silent = |node: &&NodeId| {
         matches!(overview.membership.node_state(**node), Some(NodeState::Lost { .. }))
-            && !(overview.context.has(FeatureGate::GuardsTakeProofOfSilentHosts)
+            && !(overview.context.has(ReplayRule::GuardsTakeProofOfSilentHosts)
                 && evidence.frees(overview.context, name, before, **node))
     };
     if !matches!(before.phase, Phase::Stopped { .. }) {

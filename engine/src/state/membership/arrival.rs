@@ -10,7 +10,7 @@ use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
 use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{FeatureGate, NodeId, ReplayRule};
 
 impl Membership {
     /// Installs a new view. Returns the members of the previous view that are not in it.
@@ -40,7 +40,7 @@ impl Membership {
         // A restarted daemon keeps feeding the watchdog, so the others can keep relying on it. In any other case the
         // handshake has to start over.
         let is_armed = same_boot && !record.ended && !member.diverged && record.watchdog.timeout.is_some();
-        if !is_armed || !context.has(FeatureGate::WatchdogsOutliveDaemons) {
+        if !is_armed || !context.has(ReplayRule::WatchdogsOutliveDaemons) {
             record.watchdog.ask(context, false);
         }
         record.storage.host_arrives(same_boot, std::mem::take(&mut record.ended));
@@ -56,7 +56,7 @@ impl Membership {
         record.since = context.time;
         // In a two-node cluster, the host may have continued alone with entries that it never stored, so the state
         // cannot be trusted to know what it runs.
-        let may_have_gone_on = context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk);
+        let may_have_gone_on = context.two_node() && context.has(ReplayRule::PairsGoOnWithoutDisk);
         let is_still_unverified = same_boot && record.stays_unverified(context);
         let past_is_unknown = former.is_none() || member.diverged || may_have_gone_on || is_still_unverified;
         record.await_inventories(past_is_unknown, stays_unheard);
@@ -134,7 +134,7 @@ impl Membership {
         let record = self.nodes.get(&member.node)?;
         // With `two_node`, a new boot id proves nothing here: the host may have been quorate alone since it booted, and
         // cannot report what it has started.
-        let may_act_alone = context.two_node() && context.has(FeatureGate::PairsDistrustLeftOutHosts);
+        let may_act_alone = context.two_node() && context.has(ReplayRule::PairsDistrustLeftOutHosts);
         let ended = record.boot.as_ref().is_some_and(|boot| *boot != member.boot) && !may_act_alone;
         let (node_state, rest) = match record.node_state {
             NodeState::Unknown | NodeState::Down(_) => return None,
@@ -167,7 +167,7 @@ impl Membership {
             let incompatible = view.cannot_follow.iter().find(|member| member.node == node);
             let same_boot = |member: &Member| self.get(node).is_some_and(|its| its.boot.as_ref() == Some(&member.boot));
             let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
-            let incompatible = if context.has(FeatureGate::LeftOutHostsAreNotDown) { incompatible } else { None };
+            let incompatible = if context.has(ReplayRule::LeftOutHostsAreNotDown) { incompatible } else { None };
             let node_state = match incompatible {
                 Some(member) if same_boot(member) => NodeState::Left { stopped: false },
                 // It may have started services since it booted, so its new boot id must not count as proof in the next

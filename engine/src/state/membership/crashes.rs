@@ -8,7 +8,7 @@ use super::health::{DAY, Health};
 use super::{Membership, NodeRecord, NodeState};
 use crate::state::context::Context;
 use belay_proto::entry::View;
-use belay_proto::{FeatureGate, NodeId, NodeMode, Span, Timestamp};
+use belay_proto::{NodeId, NodeMode, ReplayRule, Span, Timestamp};
 
 /// Hosts that are lost within this time of each other are assumed to have a common cause, which is not a crash.
 const TOGETHER: Span = Span::seconds(30);
@@ -49,7 +49,7 @@ impl Membership {
     /// Detects crashes in a new view. Must be called before the view updates the records. `resumed` is false if all
     /// daemons have been down in between.
     pub(in crate::state) fn count_crashes(&mut self, context: &Context, view: &View, resumed: bool) {
-        if !context.has(FeatureGate::HostHealthCounts) {
+        if !context.has(ReplayRule::HostHealthCounts) {
             return;
         }
         let now = context.time;
@@ -72,7 +72,7 @@ impl Membership {
             if is_back && is_new_boot {
                 health.crashes.retain(|at| now.since(*at) < DAY);
                 health.crashes.push(now);
-            } else if is_back && record.quorum_grace.is_none() && context.has(FeatureGate::LostHostsGetTime) {
+            } else if is_back && record.quorum_grace.is_none() && context.has(ReplayRule::LostHostsGetTime) {
                 // With `quorum_grace`, the host was merely the last one to return from an outage of the whole network.
                 health.note_dropout(now);
             }

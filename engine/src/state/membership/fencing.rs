@@ -6,7 +6,7 @@ use crate::state::context::Context;
 use crate::state::fencing::protection::DeviceReport;
 use crate::state::fencing::watchdog;
 use belay_proto::entry::FenceOutcome;
-use belay_proto::{FeatureGate, Index, NodeId, Span};
+use belay_proto::{Index, NodeId, ReplayRule, Span};
 
 /// After a host could not be drained or fenced for a fault, Belay waits this long before it tries again.
 const SPARED_FOR: Span = Span::seconds(300);
@@ -27,9 +27,9 @@ impl Membership {
             self.withdraw_nfs_restart(node);
         }
         if let Some(record) = self.nodes.get_mut(&node) {
-            record.past_fencing.only_cut_off = is_running && context.has(FeatureGate::HostsReportAddresses);
+            record.past_fencing.only_cut_off = is_running && context.has(ReplayRule::HostsReportAddresses);
             record.past_fencing.switched_off_by =
-                (!is_running && context.has(FeatureGate::FalseProofsAreRemembered)).then(|| outcome.clone());
+                (!is_running && context.has(ReplayRule::FalseProofsAreRemembered)).then(|| outcome.clone());
         }
     }
 

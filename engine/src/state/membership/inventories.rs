@@ -6,7 +6,7 @@ use crate::mutant::{self, Mutant};
 use crate::state::context::Context;
 use crate::state::journal::node_event;
 use belay_proto::history::EventName;
-use belay_proto::{BootId, FeatureGate, NodeId, ServiceName, Term};
+use belay_proto::{BootId, NodeId, ReplayRule, ServiceName, Term};
 use std::collections::BTreeSet;
 
 impl Membership {
@@ -71,7 +71,7 @@ impl Membership {
             let text = silence_text(&context.node_name(node), reason);
             context.note(node_event(EventName::HypervisorSilent, node, text), None);
         }
-        if context.has(FeatureGate::SilenceHasAnEnd) {
+        if context.has(ReplayRule::SilenceHasAnEnd) {
             record.running.retain(|name| name.kind() != ServiceName::VM);
         }
         record.running.extend(running.iter().cloned());

@@ -24,7 +24,7 @@ use crate::reason::{EventText, RoutineEvent};
 use belay_proto::entry::{Departure, Member, View};
 use belay_proto::history::{EventId, EventName};
 use belay_proto::ring::SurvivorEvidence;
-use belay_proto::{BootId, FeatureGate, NodeId, Protocol, ServiceName, Span, Term, Timestamp};
+use belay_proto::{BootId, NodeId, Protocol, ReplayRule, ServiceName, Span, Term, Timestamp};
 use record::{NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -250,7 +250,7 @@ impl Membership {
         // The daemon is still in the view, so its inventories remain valid.
         let record = self.note_node_state(context, from, NodeState::Leaving { how }, EventName::HostLeaves, text);
         record.announced = how.keeps_services().then_some(context.time);
-        if how == Departure::ShutDown && context.has(FeatureGate::ShutdownsCancelMigrations) {
+        if how == Departure::ShutDown && context.has(ReplayRule::ShutdownsCancelMigrations) {
             record.shutdown_began.get_or_insert(context.time);
         }
     }
@@ -268,6 +268,12 @@ impl Membership {
     /// The newest protocol that is supported by every host that has ever been a member.
     pub(super) fn newest_common_protocol(&self) -> Option<Protocol> {
         self.nodes.values().filter_map(|record| Some(record.software.as_ref()?.newest)).min()
+    }
+
+    /// Counts every host as outdated until it joins again. Even one with a newer build holds a store with the `former`
+    /// protocol, and had to stop its daemon for the upgrade.
+    pub(super) fn await_upgrades(&mut self, former: Protocol) {
+        self.nodes.values_mut().filter_map(|record| record.software.as_mut()).for_each(|build| build.newest = former);
     }
 
     /// The hosts that have been absent for `LONG_MISSING`, except those that were shut down cleanly or are in

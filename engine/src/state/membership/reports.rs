@@ -9,7 +9,7 @@ use crate::state::failed_starts::FailedStart;
 use crate::state::hanging_storage::HangingStorage;
 use crate::state::journal::node_event;
 use belay_proto::history::EventName;
-use belay_proto::{Delays, FeatureGate, HostFacts, NodeId, ServiceName, Timestamp};
+use belay_proto::{Delays, HostFacts, NodeId, ReplayRule, ServiceName, Timestamp};
 
 impl Membership {
     /// Records a host's size and hardware. An agent that has just started does not know the CPU and the link yet, so
@@ -90,6 +90,6 @@ impl Membership {
 }
 
 pub(crate) fn store_text(context: &Context, name: &str, reason: &str) -> String {
-    let advice = if context.has(FeatureGate::PairsGoOnWithoutDisk) { "look at its disk" } else { "free space there" };
+    let advice = if context.has(ReplayRule::PairsGoOnWithoutDisk) { "look at its disk" } else { "free space there" };
     format!("the store of {name} cannot be written, {advice}: {reason}")
 }

@@ -23,7 +23,7 @@ use crate::state::fencing::Attempt;
 use crate::state::journal::node_event;
 use belay_config::model::FenceDevice;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{FeatureGate, NodeId, RequestId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, RequestId, Span, Timestamp};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -211,7 +211,7 @@ fn needs_unfencing(context: &Context, id: NodeId) -> bool {
 fn unfences_from_blocklist(context: &Context, id: NodeId) -> bool {
     let Some((config, host)) = context.cluster().zip(context.host(id)) else { return false };
     let mut devices = host.unfence.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
-    context.has(FeatureGate::BlocklistsFence) && devices.any(FenceDevice::is_blocklist)
+    context.has(ReplayRule::BlocklistsFence) && devices.any(FenceDevice::is_blocklist)
 }
 
 impl Membership {
@@ -235,7 +235,7 @@ impl Membership {
         cause: Option<EventId>,
     ) {
         let Some(record) = self.nodes.get_mut(&node) else { return };
-        record.storage.may_open = has_services && context.has(FeatureGate::ReturnedHostsUnfence);
+        record.storage.may_open = has_services && context.has(ReplayRule::ReturnedHostsUnfence);
         record.storage.may_close_until.take_if(|until| *until <= context.time);
         let text = format!("{} unfences itself", context.node_name(node));
         // Do not record an event for each retry. The event about the failure has already announced them.
@@ -294,7 +294,7 @@ impl Membership {
         }
         // There was no proof, so its services have not started elsewhere and it can safely unfence itself. In a
         // two-node cluster that is not certain, because each host may have its own history.
-        if context.has(FeatureGate::ReturnedHostsUnfence) && !context.two_node() {
+        if context.has(ReplayRule::ReturnedHostsUnfence) && !context.two_node() {
             record.storage.access = Access::Waits { not_before: context.time + FENCING_ENDS_WITHIN };
         } else {
             record.storage.access = Access::Doubtful;
@@ -308,7 +308,7 @@ impl Membership {
     /// close the port again just after the host had opened it.
     pub(in crate::state) fn delay_unfencing(&mut self, context: &Context, node: NodeId) {
         let Some(storage) = self.nodes.get_mut(&node).map(|record| &mut record.storage) else { return };
-        if storage.needed && storage.access == Access::Unknown && context.has(FeatureGate::UnfencingWaitsForFencing) {
+        if storage.needed && storage.access == Access::Unknown && context.has(ReplayRule::UnfencingWaitsForFencing) {
             storage.access = Access::Waits { not_before: context.time + FENCING_ENDS_WITHIN };
         }
     }
@@ -318,7 +318,7 @@ impl Membership {
     pub(in crate::state) fn unfence_again(&mut self, context: &Context, node: NodeId) {
         let Some(record) = self.nodes.get_mut(&node).filter(|record| record.can_unfence()) else { return };
         // In a two-node cluster, the other host may have used that fencing as proof in its own history.
-        let is_safe = context.has(FeatureGate::LateFencingIsUndone) && !context.two_node();
+        let is_safe = context.has(ReplayRule::LateFencingIsUndone) && !context.two_node();
         if is_safe && matches!(record.storage.access, Access::Open | Access::Tried(_)) {
             record.storage.access = Access::Waits { not_before: context.time };
         }
@@ -328,7 +328,7 @@ impl Membership {
     /// unfences itself once more when that agent must have ended.
     pub(in crate::state) fn outwait_lost_agent(&mut self, context: &Context, node: NodeId) {
         // As in `unfence_again`, that is not safe in a two-node cluster.
-        let is_safe = context.has(FeatureGate::LostAgentsAreOutwaited) && !context.two_node();
+        let is_safe = context.has(ReplayRule::LostAgentsAreOutwaited) && !context.two_node();
         if let Some(record) = self.nodes.get_mut(&node).filter(|record| is_safe && record.storage.needed) {
             record.storage.may_close_until = Some(context.time + LOST_AGENT_ENDS_WITHIN);
         }

@@ -7,7 +7,7 @@ use crate::state::context::Context;
 use belay_proto::disk_claims::{DiskClaims, DomainClaims};
 use belay_proto::entry::DomainsByUuid;
 use belay_proto::text::{clean, several};
-use belay_proto::{FeatureGate, NodeId, ServiceName, Size, UnmanagedVm};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Size, UnmanagedVm};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ impl Membership {
             // `left_behind` has the services that kept running when they were removed from the configuration. They can
             // prevent the fencing of this host, so forget the VMs that have exited. The list of domains says nothing
             // about resource groups. Older releases keep the VMs too, and all members must compute the same state.
-            if context.has(FeatureGate::FencingIsWeighed) {
+            if context.has(ReplayRule::FencingIsWeighed) {
                 record.left_behind.retain(|name| name.is_resource_group() || !exited.contains(name.name()));
             }
             record.unmanaged.domains = domains.clone();

@@ -10,7 +10,7 @@ use crate::reason::WaitReason;
 use crate::state::context::Context;
 use crate::state::journal::Cause;
 use belay_proto::history::{EventId, EventName};
-use belay_proto::{FeatureGate, NodeId, NodeMode, Timestamp};
+use belay_proto::{NodeId, NodeMode, ReplayRule, Timestamp};
 
 impl Services {
     /// Restarts the services that an administrator had stopped, since a stop lasts only until the membership changes.
@@ -20,7 +20,7 @@ impl Services {
             |record| matches!(record.phase, Phase::Stopped { .. }),
             |record| {
                 if record.transition_silently(&Event::ViewChanged)
-                    && context.has(FeatureGate::CausesAreDirect)
+                    && context.has(ReplayRule::CausesAreDirect)
                     && let Some(cause) = cause
                 {
                     context.journal.add_cause(&mut record.cause_chain, cause);

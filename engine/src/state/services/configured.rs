@@ -68,7 +68,7 @@ impl Services {
             ),
             None => "was removed from the configuration".to_owned(),
         };
-        let seen = context.as_requested(event(EventName::ServiceRemoved, text));
+        let seen = event(EventName::ServiceRemoved, text).requested();
         context.journal.note_service(name, &mut record.cause_chain, seen, Cause::Root);
         record.request.into_iter().chain(record.queue).collect()
     }

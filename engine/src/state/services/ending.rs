@@ -31,7 +31,7 @@ use crate::state::membership::record::NodeState;
 use belay_config::model::GuestShutdown;
 use belay_proto::entry::{Departure, GoneReason};
 use belay_proto::history::EventName;
-use belay_proto::{Code, FeatureGate, NodeId};
+use belay_proto::{Code, FeatureGate, NodeId, ReplayRule};
 use std::collections::BTreeSet;
 
 impl ManagedService<'_> {
@@ -59,7 +59,7 @@ impl ManagedService<'_> {
             GoneReason::Died | GoneReason::GuestShutdown | GoneReason::Saved => self.end_is_certain(owner, how),
             // The guest turns out to be paused after a migration. The target reports only once whether the guest ran
             // there, and may already have done so, so resuming is not safe. Mark it for `found_nowhere` to destroy.
-            GoneReason::Halted if self.context.has(FeatureGate::HaltedCopiesAreDestroyed) => {
+            GoneReason::Halted if self.context.has(ReplayRule::HaltedCopiesAreDestroyed) => {
                 self.set_fault(Some(VmFault::MigratedByHand));
             }
             _ => {}
@@ -135,7 +135,7 @@ impl ManagedService<'_> {
         // then, but leave the choice to placement.
         let is_new_here = self.record.misplaced
             && self.record.decided == self.context.index
-            && self.context.has(FeatureGate::AdoptedVmsArePlaced);
+            && self.context.has(ReplayRule::AdoptedVmsArePlaced);
         let may_stay = !is_new_here && self.overview().may_start_in_place(self.name, self.record, owner);
         let restarts = matches!(decision, RecoveryAction::Restart(_));
         let lacks_memory = restarts
@@ -194,7 +194,7 @@ impl ManagedService<'_> {
         // After a migration, ask the source again too, because it may have answered long before the target. If the VM
         // has come back since, the source's report of that was ignored during the migration.
         let migrates = matches!(self.record.phase, Phase::Migrating { .. });
-        if migrates && self.membership.can_probe(owner) && self.context.has(FeatureGate::MigratedCopiesAreSought) {
+        if migrates && self.membership.can_probe(owner) && self.context.has(ReplayRule::MigratedCopiesAreSought) {
             hosts.insert(owner);
         }
         self.ask_hosts(hosts);
@@ -211,7 +211,7 @@ impl ManagedService<'_> {
     /// finding it nowhere no longer means that it crashed.
     pub(super) fn locate_migrated_copy(&mut self, from: NodeId) {
         let is_missing = matches!(self.record.phase, Phase::Locating { left: GoneReason::Missing, then: None, .. });
-        if !is_missing || !self.context.has(FeatureGate::MigratedCopiesAreSought) {
+        if !is_missing || !self.context.has(ReplayRule::MigratedCopiesAreSought) {
             return;
         }
         let text = format!("its last copy left {} by a migration; the members are asked again", self.host_name(from));
@@ -235,7 +235,7 @@ impl ManagedService<'_> {
     /// Called when Belay is going to start an idle VM. Until now one host allowed manual starts through libvirt, and
     /// one may be in progress, so that host must be probed first.
     pub(in crate::state) fn forbid_starts_by_hand(&mut self) {
-        if Abilities::of(self.name).needs_hypervisor && self.context.has(FeatureGate::StartsByHandAreForbidden) {
+        if Abilities::of(self.name).needs_hypervisor && self.context.has(ReplayRule::StartsByHandAreForbidden) {
             self.record.host_history.by_hand_on =
                 self.record.manual_start_host().or(self.record.host_history.by_hand_on);
         }
@@ -298,7 +298,7 @@ impl ManagedService<'_> {
             Phase::Locating { owner, left: GoneReason::Migrated | GoneReason::Missing, then: None }
                 if node != owner
                     && self.membership.can_probe(owner)
-                    && self.context.has(FeatureGate::OwnersAreAskedLast) =>
+                    && self.context.has(ReplayRule::OwnersAreAskedLast) =>
             {
                 self.ask_hosts(BTreeSet::from([owner]))
             }
@@ -317,7 +317,7 @@ impl ManagedService<'_> {
                 let moved_away = crate::life::moved_away(&self.host_name(owner));
                 // From now on, `disable` means that the administrator has stopped it on that outside host. A request
                 // that was queued earlier cannot mean that, so fail the whole queue.
-                if self.context.has(FeatureGate::LeavingTheClusterEndsRequests) {
+                if self.context.has(ReplayRule::LeavingTheClusterEndsRequests) {
                     for id in std::mem::take(&mut self.record.queue) {
                         self.answer_request(&id, Code::Failure, format!("it {moved_away}"));
                     }

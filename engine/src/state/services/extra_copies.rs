@@ -33,7 +33,7 @@ use crate::reason::RoutineEvent;
 use crate::state::journal::{Cause, node_event};
 use belay_proto::entry::ServiceRequest;
 use belay_proto::history::{EventName, Severity};
-use belay_proto::{Code, FeatureGate, NodeId};
+use belay_proto::{Code, NodeId, ReplayRule};
 
 pub(super) const CUT_OFF: &str = "though that host is cut off from its storage; it is destroyed";
 pub(super) const BESIDES_OWNER: &str = "besides its owner; the owner is asked";
@@ -83,7 +83,7 @@ impl ManagedService<'_> {
             }
             Phase::Disabled
                 if self.record.enabled_by_start_on() == Some(from)
-                    && self.context.has(FeatureGate::StartsInLibvirtEnable) =>
+                    && self.context.has(ReplayRule::StartsInLibvirtEnable) =>
             {
                 self.transition(&Event::Enabled, Cause::Root);
                 self.adopt(from);
@@ -120,7 +120,7 @@ impl ManagedService<'_> {
     /// Whether a pending start is suspended when a copy is found elsewhere.
     fn start_yields(&self) -> bool {
         Abilities::of(self.name).adoptable
-            && self.context.has(FeatureGate::StartsYieldToCopies)
+            && self.context.has(ReplayRule::StartsYieldToCopies)
             && !mutant::is(Mutant::StartsIgnoreCopies)
             && !mutant::is(Mutant::LateDeathCounts)
     }
@@ -137,7 +137,7 @@ impl ManagedService<'_> {
 
     /// Whether a host may have started the service: it is in the host's inventory, or the host has sent none yet.
     fn may_have_started_it(&self, node: NodeId) -> bool {
-        let asks = self.context.has(FeatureGate::HeldStartsAskTheirOwner) && self.start_yields();
+        let asks = self.context.has(ReplayRule::HeldStartsAskTheirOwner) && self.start_yields();
         self.membership
             .get(node)
             .is_some_and(|node| if node.has_reported() { node.running.contains(self.name) } else { asks })
@@ -156,7 +156,7 @@ impl ManagedService<'_> {
     /// Makes a missing or dead service count as started on its owner again. Returns whether it was missing or dead.
     pub(super) fn return_to_owner(&mut self) -> bool {
         let has_returned = self.transition(&Event::RunsOnOwner, Cause::Before);
-        if has_returned && self.context.has(FeatureGate::HeldStartsAskTheirOwner) {
+        if has_returned && self.context.has(ReplayRule::HeldStartsAskTheirOwner) {
             // The owner may have answered a probe in this epoch already, and answers only once. `plan/copies.rs` asks
             // again in a new epoch. Otherwise the extra copy would wait for that answer forever.
             self.record.change_copies(ExtraCopy::AskingOwner, ExtraCopy::Tolerated);
@@ -229,7 +229,7 @@ impl ManagedService<'_> {
         let writers = Vec::from_iter(self.record.extra_copies.keys().copied().filter(can_write));
         if !writers.is_empty()
             && !self.name.is_resource_group()
-            && self.context.has(FeatureGate::FalseProofsAreRemembered)
+            && self.context.has(ReplayRule::FalseProofsAreRemembered)
         {
             self.record.ran_twice_on.extend(writers.into_iter().chain([owner]));
         }

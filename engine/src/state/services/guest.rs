@@ -13,7 +13,7 @@ use crate::state::journal::Cause;
 use belay_proto::guest::{Crashes, Hang, Hung, Screenshot};
 use belay_proto::history::EventName;
 use belay_proto::text::clean;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -160,7 +160,7 @@ impl ManagedService<'_> {
     pub(super) fn rebooted(&mut self, owner: NodeId) {
         self.observe(owner, EventName::Rebooted, "the guest rebooted itself", Cause::Before);
         self.forget_cpu_of_boot();
-        if self.record.passed_disk_error().is_some() && self.context.has(FeatureGate::GuestsAreWatched) {
+        if self.record.passed_disk_error().is_some() && self.context.has(ReplayRule::GuestsAreWatched) {
             self.note_fault(owner, None);
         }
     }
@@ -175,7 +175,7 @@ impl ManagedService<'_> {
     }
 
     pub(super) fn count_crash(&mut self) {
-        if !self.context.has(FeatureGate::CrashLoopsPause) {
+        if !self.context.has(ReplayRule::CrashLoopsPause) {
             return;
         }
         let (now, crashes) = (self.context.time, self.record.guest.crashes.get_or_insert_default());

@@ -12,7 +12,7 @@ use crate::state::fencing::proof::FencedProof;
 use crate::state::journal::Cause;
 use belay_proto::control::Disarmed;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 impl ManagedService<'_> {
     /// A host is proven to run nothing.
@@ -32,7 +32,7 @@ impl ManagedService<'_> {
             self.record.phase == (Phase::Starting { owner: host }) && self.record.host_history.ran_on.is_none();
         if is_first_start
             && Abilities::of(self.name).needs_hypervisor
-            && self.context.has(FeatureGate::FirstStartsMayHaveRun)
+            && self.context.has(ReplayRule::FirstStartsMayHaveRun)
         {
             self.record.host_history.may_have_run_on.get_or_insert(host);
         }

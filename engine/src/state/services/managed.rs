@@ -14,7 +14,7 @@ use crate::state::membership::Membership;
 use crate::state::requests::Requests;
 use crate::state::services::record::{ExtraCopy, ServiceRecord};
 use belay_proto::history::EventName;
-use belay_proto::{Code, FeatureGate, NodeId, ServiceName};
+use belay_proto::{Code, NodeId, ReplayRule, ServiceName};
 
 /// A service that is being changed, and the parts of the state that such a change uses.
 pub(crate) struct ManagedService<'a> {
@@ -139,7 +139,7 @@ impl ManagedService<'_> {
         });
         if let Phase::Started { owner } = phase {
             record.host_history.ran_on =
-                if self.context.has(FeatureGate::LocalStateFollows) { Some(owner) } else { None };
+                if self.context.has(ReplayRule::LocalStateFollows) { Some(owner) } else { None };
             record.host_history.may_have_run_on = None;
             failed_starts::note_success(self.membership, self.name, owner);
         } else {

@@ -16,7 +16,7 @@ use belay_config::model::Policy;
 use belay_proto::disk_claims::DiskClaims;
 use belay_proto::guest::Hang;
 use belay_proto::migration::Unmigratable;
-use belay_proto::{FeatureGate, NodeId, OwnershipEpoch, ServiceName, ServiceState, Span, Timestamp};
+use belay_proto::{NodeId, OwnershipEpoch, ReplayRule, ServiceName, ServiceState, Span, Timestamp};
 
 /// A reason why a plan or a host may need to find a service that the current entry does not mention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ impl Rank {
 
     pub(crate) fn of(context: &Context, name: &ServiceName, policy: Option<&Policy>) -> Self {
         let (exclusive, own) = policy.map_or((None, 0), |policy| (policy.exclusive, policy.priority));
-        let inherited = if context.has(FeatureGate::DependantsLendPriority) {
+        let inherited = if context.has(ReplayRule::DependantsLendPriority) {
             context.rules().priority_of_dependants(name)
         } else {
             None

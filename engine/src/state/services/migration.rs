@@ -30,7 +30,7 @@ use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_proto::entry::GoneReason;
 use belay_proto::history::EventName;
 use belay_proto::migration::{CANCELLED_ON_REQUEST, Transfer};
-use belay_proto::{Code, FeatureGate, NodeId, Span};
+use belay_proto::{Code, NodeId, ReplayRule, Span};
 
 /// How long Belay waits before it retries one of its own migrations that an administrator has cancelled.
 const REST_AFTER_CANCEL: Span = Span::seconds(300);
@@ -53,7 +53,7 @@ impl ManagedService<'_> {
 
     /// Records the time of a move, so that load balancing does not move the service again soon.
     pub(super) fn note_move(&mut self) {
-        self.record.moved = self.context.has(FeatureGate::LoadIsBalanced).then_some(self.context.time);
+        self.record.moved = self.context.has(ReplayRule::LoadIsBalanced).then_some(self.context.time);
     }
 
     pub(super) fn note_transfer(&mut self, transfer: Transfer) {
@@ -166,7 +166,7 @@ impl ManagedService<'_> {
         let why = self.record.attempts.last_failure.take().unwrap_or_else(|| "libvirt did not move it".into());
         // If both ends say yes, the source's answer may be stale, and the target's copy may be the only one left. Treat
         // that as an extra copy, which is destroyed only after the source has been asked again.
-        let asks_again = at_source && at_target && self.context.has(FeatureGate::SourcesAreAskedAgain);
+        let asks_again = at_source && at_target && self.context.has(ReplayRule::SourcesAreAskedAgain);
         if self.transition(&Event::Migrated { at_source, at_target: at_target && !asks_again }, Cause::Before) {
             if !at_source {
                 self.membership.note_drain_progress(self.context, from);

@@ -16,7 +16,7 @@ use crate::state::services::stored_reasons::MoveWait;
 use crate::state::services::wait::CannotStart;
 use crate::state::shutdown::GOES_DOWN;
 use belay_proto::history::EventName;
-use belay_proto::{Code, FeatureGate, NodeId, Span};
+use belay_proto::{Code, NodeId, ReplayRule, Span};
 use std::collections::BTreeSet;
 
 /// The backoff after the first round in which no member could start a service. It doubles with each round, as does
@@ -134,7 +134,7 @@ fn explain_other_host(service: &mut ManagedService<'_>, on: NodeId, cause: Cause
         return;
     };
     // A start that has failed has its own event.
-    if service.context.has(FeatureGate::RecoveriesAreExplained) && record.attempts.tried.is_empty() {
+    if service.context.has(ReplayRule::RecoveriesAreExplained) && record.attempts.tried.is_empty() {
         let obstacle = service.overview().obstacle_on(service.name, record, former, None);
         let why = obstacle.map_or_else(|| "other services were waiting for that host".to_owned(), |(_, words)| words);
         service.note(EventName::AvoidsHost, format!("cannot restart on {}: {why}", service.host_name(former)), cause);
@@ -205,7 +205,7 @@ fn stop(service: &mut ManagedService<'_>, then: AfterStop, why: StopReason, caus
         StopReason::Patch { host } => {
             // A VM that cannot migrate away could not migrate back either.
             record.home = None;
-            if service.context.has(FeatureGate::PatchWaitsForRestartedVms)
+            if service.context.has(ReplayRule::PatchWaitsForRestartedVms)
                 && let Some(run) = &mut service.context.patch
             {
                 run.restarted.insert(service.name.clone());

@@ -14,7 +14,7 @@ use crate::state::journal::Cause;
 use belay_config::model::Recovery;
 use belay_proto::history::EventName;
 use belay_proto::pause::PauseReason;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 impl ManagedService<'_> {
     /// The guest has panicked. `restarted` says that libvirt or the guest itself has reset it since.
@@ -60,7 +60,7 @@ impl ManagedService<'_> {
     pub(super) fn recover_panicked(&mut self) {
         if let Phase::Started { owner } = self.record.phase
             && self.record.guest_pause() == Some(GuestPause::Panicked)
-            && self.context.has(FeatureGate::PanicsAreRecoveredAfterFreeze)
+            && self.context.has(ReplayRule::PanicsAreRecoveredAfterFreeze)
         {
             self.panicked(owner, false);
         }

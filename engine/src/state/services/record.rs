@@ -17,7 +17,7 @@ use belay_proto::disk_claims::{DiskClaim, DiskClaims};
 use belay_proto::disk_lock::HeldLock;
 use belay_proto::history::EventId;
 use belay_proto::migration::{Transfer, Unmigratable};
-use belay_proto::{DefinitionText, FeatureGate, Index, NodeId, OwnershipEpoch, RequestId, Size, Span, Timestamp};
+use belay_proto::{DefinitionText, Index, NodeId, OwnershipEpoch, ReplayRule, RequestId, Size, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -389,7 +389,7 @@ impl ServiceRecord {
     /// The hosts that must report before its current work can finish. A start also waits for hosts that may have a
     /// copy.
     pub(crate) fn awaited_hosts(&self, context: &Context) -> impl Iterator<Item = NodeId> {
-        let starts = matches!(self.phase, Phase::Starting { .. }) && context.has(FeatureGate::StartsAwaitSuspects);
+        let starts = matches!(self.phase, Phase::Starting { .. }) && context.has(ReplayRule::StartsAwaitSuspects);
         let suspects = if starts { Some(&self.suspects) } else { None };
         self.phase.hosts().into_iter().flatten().chain(suspects.into_iter().flatten().copied())
     }

@@ -10,14 +10,14 @@ use super::record::{ExtraCopy, PlacementAttempts, ServiceRecord};
 use crate::abilities::Abilities;
 use crate::life::{AfterStop, Event, Failure, Phase};
 use crate::mutant::{self, Mutant};
+use crate::reason::EventDetail;
 use crate::reason::VmFault;
 use crate::reason::WaitReason;
-use crate::reason::{EventDetail, EventText};
 use crate::state::journal::Cause;
 use crate::state::membership::record::{NodeState, ReadyFor};
 use belay_proto::entry::{GoneReason, Observation, WorkOutcome};
 use belay_proto::history::EventName;
-use belay_proto::{Code, FeatureGate, NodeId, OwnershipEpoch};
+use belay_proto::{Code, NodeId, OwnershipEpoch, ReplayRule};
 
 impl ManagedService<'_> {
     /// Applies the outcome of a piece of work that a host has finished.
@@ -69,7 +69,7 @@ impl ManagedService<'_> {
     fn was_stopped_alone(&self, owner: NodeId) -> bool {
         self.record.phase == (Phase::Started { owner })
             && !self.record.frozen
-            && self.context.has(FeatureGate::ClustersShutDown)
+            && self.context.has(ReplayRule::ClustersShutDown)
     }
 
     pub(super) fn started(&mut self, owner: NodeId) {
@@ -170,7 +170,7 @@ impl ManagedService<'_> {
         if mutant::is(Mutant::FailedStopIsStopped) {
             return self.stopped(&Event::Stopped, Cause::Before);
         }
-        let is_repeated = self.context.has(FeatureGate::FailedStopsAreRepeated);
+        let is_repeated = self.context.has(ReplayRule::FailedStopsAreRepeated);
         let event =
             if stops_in_part { Event::ResourcesLeft { reason } } else { Event::StopFailed { reason, is_repeated } };
         self.transition(&event, Cause::Before);

@@ -7,9 +7,8 @@ use super::managed::ManagedService;
 use super::orders::backoff;
 use super::record::ServiceRecord;
 use crate::life::{Failure, Phase};
-use crate::mutant::{self, Mutant};
 use belay_proto::entry::WorkOutcome;
-use belay_proto::{FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The first delay. It is short enough that a retry happens before an empty host is fenced (`plan/member_fencing/`).
@@ -61,7 +60,7 @@ impl ManagedService<'_> {
 
     /// Schedules the next retry after a failed stop.
     pub(super) fn stop_later(&mut self) {
-        let is_repeated = self.context.has(FeatureGate::FailedStopsAreRepeated);
+        let is_repeated = self.context.has(ReplayRule::FailedStopsAreRepeated);
         if matches!(self.record.phase, Phase::Failed { .. }) && is_repeated {
             let failures = self.record.stop_retry.failures;
             let not_before = self.context.time + backoff(AGAIN_AFTER, failures);

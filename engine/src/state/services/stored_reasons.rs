@@ -6,7 +6,7 @@
 use crate::reason::{MoveBlocker, StartBlocker, Stored, VmFault, WaitReason};
 use crate::state::context::Context;
 use crate::state::stored_text;
-use belay_proto::{FeatureGate, Protocol, Since};
+use belay_proto::{Protocol, ReplayRule, Since};
 use serde::{Deserialize, Serialize};
 
 /// Why a service is not running.
@@ -32,7 +32,7 @@ pub enum StartWait {
 
 impl StartWait {
     pub(crate) fn new(context: &Context, data: WaitReason) -> Self {
-        if context.has(FeatureGate::ReasonsAreData) {
+        if context.has(ReplayRule::ReasonsAreData) {
             return Self::Data { data };
         }
         let text = stored_text::of_wait(context, &data);
@@ -95,7 +95,7 @@ impl MoveWait {
     }
 
     fn store(context: &Context, data: MoveBlocker) -> Stored<MoveBlocker> {
-        if context.has(FeatureGate::ReasonsAreData) {
+        if context.has(ReplayRule::ReasonsAreData) {
             Stored::Data { data }
         } else {
             Stored::Text(stored_text::of_move(context, &data))
@@ -125,7 +125,7 @@ pub struct StoredFault {
 
 impl StoredFault {
     pub(super) fn new(context: &Context, fault: VmFault) -> Self {
-        Self { fault, is_data: context.has(FeatureGate::ReasonsAreData) }
+        Self { fault, is_data: context.has(ReplayRule::ReasonsAreData) }
     }
 
     pub(super) fn get(&self) -> &VmFault {

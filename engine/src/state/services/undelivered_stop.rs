@@ -8,7 +8,7 @@ use super::managed::ManagedService;
 use super::record::ServiceRecord;
 use crate::life::{Event, Phase};
 use crate::state::journal::Cause;
-use belay_proto::{Code, FeatureGate, NodeId};
+use belay_proto::{Code, NodeId, ReplayRule};
 
 impl ServiceRecord {
     pub(super) fn could_work(&self) -> bool {
@@ -20,7 +20,7 @@ impl ManagedService<'_> {
     /// Marks a stop that may just have been ordered as one that can be withdrawn if it is not delivered.
     pub(super) fn note_optional_stop(&mut self, is_optional: bool) {
         let is_stopping = matches!(self.record.phase, Phase::Stopping { .. }) && !self.name.is_resource_group();
-        self.record.stop_is_optional |= is_optional && is_stopping && self.context.has(FeatureGate::StopsNeedLibvirt);
+        self.record.stop_is_optional |= is_optional && is_stopping && self.context.has(ReplayRule::StopsNeedLibvirt);
     }
 
     pub(super) fn stop_not_delivered(&mut self, owner: NodeId, reason: &str) {

@@ -7,13 +7,13 @@ use super::record::ServiceRecord;
 use crate::life::{Phase, StartWhen};
 use belay_proto::backup::SavedService;
 use belay_proto::entry::GoneReason;
-use belay_proto::{DefinitionText, FeatureGate, NodeId, ServiceName, Size, Timestamp};
+use belay_proto::{DefinitionText, NodeId, ReplayRule, ServiceName, Size, Timestamp};
 
 impl ManagedService<'_> {
     /// Updates `has_rested` before the service enters the phase `next`. The present phase counts too, because a VM can
     /// get there without a transition, for example when it is restored from a backup.
     pub(super) fn note_rest(&mut self, next: &Phase) {
-        if self.name.kind() != ServiceName::VM || !self.context.has(FeatureGate::LeftImagesHoldStarts) {
+        if self.name.kind() != ServiceName::VM || !self.context.has(ReplayRule::LeftImagesHoldStarts) {
             return;
         }
         let rests = |phase: &Phase| {

@@ -25,7 +25,7 @@ use belay_config::model::WitnessUse;
 use belay_proto::entry::Departure;
 use belay_proto::history::EventName;
 use belay_proto::witness::{Access, Key, Pulse, Reading, Report, SLOTS, Slots, Witness, WitnessId};
-use belay_proto::{FeatureGate, Index, NodeId, NodeMode};
+use belay_proto::{Index, NodeId, NodeMode, ReplayRule};
 pub(crate) use readings::Absence;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,7 +75,7 @@ impl Witnesses {
 impl Context {
     /// Whether the protocol and the configuration allow heartbeats.
     pub(crate) fn allows_witnesses(&self) -> bool {
-        self.has(FeatureGate::WitnessesVeto)
+        self.has(ReplayRule::WitnessesVeto)
             && self.cluster().is_some_and(|config| config.witness.usage == WitnessUse::Auto)
     }
 
@@ -106,7 +106,7 @@ impl Overview<'_> {
     pub(crate) fn needs_no_heartbeat(self, host: NodeId) -> bool {
         let Some(record) = self.membership.get(host) else { return true };
         let is_closed = record.mode.current == NodeMode::Maintenance
-            || record.mode.current == NodeMode::Standby && self.context.has(FeatureGate::HalvesKeepTheirGuests)
+            || record.mode.current == NodeMode::Standby && self.context.has(ReplayRule::HalvesKeepTheirGuests)
             || matches!(record.node_state, NodeState::Leaving { how: Departure::Stop | Departure::ShutDown });
         is_closed && record.has_reported() && !self.may_run_services(host)
     }

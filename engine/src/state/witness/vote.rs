@@ -6,7 +6,7 @@ use crate::state::context::Context;
 use belay_config::Cluster;
 use belay_proto::witness::vote::Place;
 use belay_proto::witness::{Key, Witness};
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 use serde::{Deserialize, Serialize};
 
 /// The witness that has a vote, or had one last, and the key of its ballots and claims.
@@ -22,7 +22,7 @@ pub(super) struct Vote {
 impl Context {
     /// The witness that lets one half of the cluster go on.
     pub(crate) fn tie_breaker(&self) -> Option<&Witness> {
-        if self.has(FeatureGate::WitnessesVote) { self.cluster()?.tie_breaker() } else { None }
+        if self.has(ReplayRule::WitnessesVote) { self.cluster()?.tie_breaker() } else { None }
     }
 
     pub(super) fn review_vote(&mut self) {
@@ -63,7 +63,7 @@ impl Overview<'_> {
         let is_apart = |host: NodeId| {
             missed_by(host).any(|other| self.uses_tie_breaker(other) && missed_by(other).any(|back| back == host))
         };
-        self.context.has(FeatureGate::SplitTieBreakersDisarm)
+        self.context.has(ReplayRule::SplitTieBreakersDisarm)
             && reports.keys().any(|host| self.uses_tie_breaker(*host) && is_apart(*host))
     }
 
@@ -87,7 +87,7 @@ impl Overview<'_> {
     /// absent host would return with an outdated `corosync.conf`.
     pub(in crate::state) fn vote_refusal(self, present: &Cluster, new: &Cluster) -> Option<String> {
         let id = |config: &Cluster| config.voting_witness().map(|witness| witness.id);
-        if !self.context.has(FeatureGate::WitnessesVote) || id(present) == id(new) {
+        if !self.context.has(ReplayRule::WitnessesVote) || id(present) == id(new) {
             return None;
         }
         let hosts = present.nodes.keys().copied().filter(|host| new.nodes.contains_key(host));

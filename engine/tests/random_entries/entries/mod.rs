@@ -388,7 +388,7 @@ impl<'w, 'd> EntryGenerator<'w, 'd> {
             24 | 25 => self.planned_work(state, service, span).into(),
             _ => {
                 let storage_cut_off =
-                    state.protocol().has(belay_proto::FeatureGate::RingMembersAreNotOff) && node.0 % 2 == 1;
+                    state.protocol().has(belay_proto::ReplayRule::RingMembersAreNotOff) && node.0 % 2 == 1;
                 ClusterRequest::AcknowledgeFence { node, storage_cut_off, ignore_ping: false }.into()
             }
         };

@@ -24,7 +24,7 @@ use crate::state::membership::record::Evacuation;
 use crate::state::resource_groups::leaves_addresses;
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -51,7 +51,7 @@ fn run(draft: &mut Draft<'_>) {
     let overview = draft.overview();
     let is_stuck = |record: &ServiceRecord| {
         // A pending request is about to retry the stop, so the service does not count as stuck yet.
-        let is_asked = record.has_requests() && overview.context.has(FeatureGate::FailedStopsAreRepeated);
+        let is_asked = record.has_requests() && overview.context.has(ReplayRule::FailedStopsAreRepeated);
         matches!(record.phase, Phase::Failed { at, .. } if at == host) && !is_asked
     };
     // Count extra copies too, such as a VM that runs although it is disabled or frozen. Belay does not move them, but

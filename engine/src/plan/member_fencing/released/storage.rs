@@ -14,7 +14,7 @@ use crate::plan::member_fencing::cluster::{held_until, majority_has, majority_wi
 use crate::state::State;
 use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::membership::record::NodeRecord;
-use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{NodeId, ReplayRule, ServiceName, Span, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -37,8 +37,8 @@ pub(in crate::plan::member_fencing) fn needed_again(state: &State) -> Option<Nod
     let (id, _) = membership.iter().find(|(_, it)| it.in_view() && it.hanging_storage.fencing_decided().is_some())?;
     // The decision was made under an older protocol, in which the host exits its daemon to get itself fenced. After the
     // protocol upgrade it does not do that, so the decision would never take effect.
-    let is_outdated = context.has(FeatureGate::HostsVoteUntilFenced);
-    (is_outdated || context.has(FeatureGate::GivingUpCanBeTakenBack) && majority_without(state, id).is_none())
+    let is_outdated = context.has(ReplayRule::HostsVoteUntilFenced);
+    (is_outdated || context.has(ReplayRule::GivingUpCanBeTakenBack) && majority_without(state, id).is_none())
         .then_some(id)
 }
 
@@ -67,7 +67,7 @@ fn reason(state: &State, id: NodeId, record: &NodeRecord) -> Option<HostOrder> {
     if held_until(state, id).is_some() {
         return None;
     }
-    let is_weighed = state.overview().context.has(FeatureGate::StorageTroubleIsWeighed);
+    let is_weighed = state.overview().context.has(ReplayRule::StorageTroubleIsWeighed);
     if is_weighed && majority_has(state, |record| !record.hanging_storage.services.is_empty()) {
         return None;
     }

@@ -13,7 +13,7 @@ use crate::state::journal::node_event;
 use crate::state::membership::record::NodeState;
 use belay_proto::entry::Member;
 use belay_proto::history::EventName;
-use belay_proto::{FeatureGate, NodeId, Span};
+use belay_proto::{NodeId, ReplayRule, Span};
 
 /// A member that switches itself off does so soon after it has joined. A later loss is a crash during the endless attempts
 /// on a host whose device is dead.
@@ -26,7 +26,7 @@ impl State {
         let has_crashed = self.membership.get(member.node).is_some_and(|record| {
             record.node_state == NodeState::Online && record.boot.as_ref().is_some_and(|boot| *boot != member.boot)
         });
-        if !has_crashed || !self.context.has(FeatureGate::FalseProofsAreRemembered) {
+        if !has_crashed || !self.context.has(ReplayRule::FalseProofsAreRemembered) {
             return;
         }
         let Some(config) = self.context.cluster() else { return };
@@ -39,7 +39,7 @@ impl State {
             let attempt = victim.attempt.as_ref().filter(|it| it.by == member.node);
             let (was_fencing, was_soon) =
                 (attempt.is_some(), attempt.is_some_and(|it| it.since < joined + HITS_WITHIN));
-            let is_second = if self.context.has(FeatureGate::BmcsMayFalter) {
+            let is_second = if self.context.has(ReplayRule::BmcsMayFalter) {
                 was_fencing && !victim.lost_fencers.insert(member.node) && was_soon
             } else {
                 was_fencing && victim.failures == 0 && std::mem::replace(&mut victim.fencer_was_lost, true)

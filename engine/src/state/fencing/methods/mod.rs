@@ -13,7 +13,7 @@ pub(super) mod wrong_devices;
 use crate::state::State;
 use crate::state::context::Context;
 use belay_config::model::{Cluster, FenceEffect, Method};
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 
 /// A reason not to rely on a fence method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Objection {
         match (self, purpose) {
             // These doubt only that "off" stops the host.
             (Self::BlocklistGap | Self::Unproven, SwitchOff | Read | Protect) => true,
-            (Self::BlocklistGap | Self::Unproven, FenceMember) => context.has(FeatureGate::BlocklistsFence),
+            (Self::BlocklistGap | Self::Unproven, FenceMember) => context.has(ReplayRule::BlocklistsFence),
             (Self::BlocklistGap | Self::Unproven, SwitchOn) => false,
             // "On" could start another machine while someone is working on it.
             (Self::Flawed, SwitchOff | Read | SwitchOn) => true,
@@ -84,7 +84,7 @@ impl Objection {
             // A lost host may have crashed, but a member has not.
             (Self::NeedsCrash, SwitchOff | Read | SwitchOn) => false,
             (Self::NeedsCrash, Protect) => true,
-            (Self::NeedsCrash, FenceMember) => context.has(FeatureGate::BmcsMayFalter),
+            (Self::NeedsCrash, FenceMember) => context.has(ReplayRule::BmcsMayFalter),
         }
     }
 }
@@ -142,5 +142,5 @@ impl State {
 /// Whether a method works only for a host whose kernel has crashed.
 pub(super) fn needs_crash(context: &Context, config: &Cluster, method: &Method) -> bool {
     let mut devices = method.devices.iter().filter_map(|used| config.fence_devices.get(&used.fence_device));
-    context.has(FeatureGate::DumpsAreNoProtection) && devices.any(|device| device.effect() == FenceEffect::Dumps)
+    context.has(ReplayRule::DumpsAreNoProtection) && devices.any(|device| device.effect() == FenceEffect::Dumps)
 }

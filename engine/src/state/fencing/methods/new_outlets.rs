@@ -15,7 +15,7 @@ use crate::state::fencing::Fencing;
 use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Method};
 use belay_proto::entry::DeviceProblem;
-use belay_proto::{FeatureGate, NodeId};
+use belay_proto::{NodeId, ReplayRule};
 use std::collections::BTreeSet;
 
 impl Fencing {
@@ -28,7 +28,7 @@ impl Fencing {
         new: &Cluster,
     ) {
         let before = std::mem::take(&mut self.unverified);
-        if !context.has(FeatureGate::NewOutletsAreVerified) {
+        if !context.has(ReplayRule::NewOutletsAreVerified) {
             return;
         }
         for (was, node) in old.nodes.values().filter_map(|was| Some((was, new.nodes.get(&was.id)?))) {
@@ -82,7 +82,7 @@ impl Fencing {
     /// A method has switched its host off. The driver does that only after it has read "on", or as a test
     /// (`FenceChecks::is_test`).
     pub(in crate::state::fencing) fn verify_method(&mut self, context: &Context, node: NodeId, method: &str) {
-        if context.has(FeatureGate::SlowDevicesAreVerified) {
+        if context.has(ReplayRule::SlowDevicesAreVerified) {
             self.unverified.remove(&(node, method.to_owned()));
         }
     }

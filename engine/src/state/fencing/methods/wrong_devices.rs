@@ -12,7 +12,7 @@ use crate::state::fencing::{Fencing, Victim};
 use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Method};
 
-use belay_proto::{BootId, FeatureGate, NodeId, Span, Timestamp};
+use belay_proto::{BootId, NodeId, ReplayRule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,7 @@ impl WrongDevices {
         method: &str,
         evidence: MiswiringEvidence,
     ) {
-        if !context.has(FeatureGate::WrongDevicesAreRemembered) {
+        if !context.has(ReplayRule::WrongDevicesAreRemembered) {
             return;
         }
         let methods = self.methods.entry(node).or_default();
@@ -151,7 +151,7 @@ impl Fencing {
     ) -> Option<bool> {
         let others = self.wrong_devices.other_owners(node, method);
         let applies =
-            context.has(FeatureGate::EvidenceClearsDevices) && !others.is_empty() && !self.is_retested(node, method);
+            context.has(ReplayRule::EvidenceClearsDevices) && !others.is_empty() && !self.is_retested(node, method);
         applies.then(|| membership.view().is_some_and(|view| others.iter().all(|other| view.hosts.contains(other))))
     }
 
@@ -199,7 +199,7 @@ pub(in crate::state::fencing) fn note_not_hit(fencing: &mut Fencing, membership:
 /// Clears a method that reported "off" while the other hosts that it might be wired to were in the ring. Their own
 /// methods remain wrong, because one of those could still switch this host as well.
 pub(in crate::state::fencing) fn note_found_off(fencing: &mut Fencing, context: &Context, node: NodeId, method: &str) {
-    if context.has(FeatureGate::EvidenceClearsDevices) && !fencing.wrong_devices.other_owners(node, method).is_empty() {
+    if context.has(ReplayRule::EvidenceClearsDevices) && !fencing.wrong_devices.other_owners(node, method).is_empty() {
         fencing.wrong_devices.retain(|id, name, _| id != node || name != method);
     }
 }

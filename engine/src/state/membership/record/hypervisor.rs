@@ -1,7 +1,7 @@
 //! Tracks an outage of a host's hypervisor, from its first missed answer until it answers again.
 
 use crate::state::context::Context;
-use belay_proto::{FeatureGate, Timestamp};
+use belay_proto::{ReplayRule, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The outage of a hypervisor. All fields are empty while it answers.
@@ -35,7 +35,7 @@ impl HypervisorOutage {
 
     /// Records the latest error. Returns whether the outage is new.
     pub(super) fn mark_unresponsive(&mut self, context: &Context, error: &str) -> bool {
-        if context.has(FeatureGate::SilenceHasAnEnd) {
+        if context.has(ReplayRule::SilenceHasAnEnd) {
             self.since.get_or_insert(context.time);
         }
         self.error.replace(error.to_owned()).is_none()

@@ -12,7 +12,7 @@
 use super::{NodeRecord, NodeState};
 use crate::abilities::Abilities;
 use crate::state::context::Context;
-use belay_proto::{FeatureGate, ServiceName};
+use belay_proto::{FeatureGate, ReplayRule, ServiceName};
 use std::collections::BTreeSet;
 
 /// The kinds of service for which a host's readiness is queried.
@@ -128,12 +128,12 @@ impl NodeRecord {
 
     /// With `two_node`, a host is unverified whenever it joins, and not only the first time.
     fn has_answered_before(&self, context: &Context) -> bool {
-        self.facts.is_some() && context.two_node() && context.has(FeatureGate::PairsGoOnWithoutDisk)
+        self.facts.is_some() && context.two_node() && context.has(ReplayRule::PairsGoOnWithoutDisk)
     }
 
     /// Whether it is unverified, and the active protocol keeps it so when it leaves or its daemon restarts.
     pub(in crate::state) fn stays_unverified(&self, context: &Context) -> bool {
-        self.unverified && context.has(FeatureGate::UnverifiedHostsHoldStarts)
+        self.unverified && context.has(ReplayRule::UnverifiedHostsHoldStarts)
     }
 
     fn forget_inventories(&mut self) {

@@ -9,7 +9,7 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::{Moves, PlacementAttempts, ServiceRecord};
-use belay_proto::{Code, FeatureGate, NodeId};
+use belay_proto::{Code, NodeId, ReplayRule};
 
 impl ManagedService<'_> {
     pub(super) fn relocate(&mut self, target: Option<NodeId>) -> Result<Progress, Refusal> {
@@ -83,7 +83,7 @@ impl ManagedService<'_> {
                 Err((Code::Fencing, self.advice_for_stopped_daemon(owner).unwrap_or(reason)))
             }
             Phase::Started { owner }
-                if !self.membership.can_probe(owner) && self.context.has(FeatureGate::SilenceHasAnEnd) =>
+                if !self.membership.can_probe(owner) && self.context.has(ReplayRule::SilenceHasAnEnd) =>
             {
                 Err((Code::Depend, format!("the hypervisor of {} does not answer", self.host_name(owner))))
             }
@@ -119,7 +119,7 @@ impl ManagedService<'_> {
     fn refuse_unfit(&self, to: NodeId) -> Result<(), Refusal> {
         // Only the first obstacle is returned. These two do not refuse a request, and must not hide one that does.
         let mut record = self.record.clone();
-        if self.context.has(FeatureGate::SuspectsHideNoObstacle) {
+        if self.context.has(ReplayRule::SuspectsHideNoObstacle) {
             record.suspects.clear();
             record.attempts.tried.clear();
         }
@@ -127,7 +127,7 @@ impl ManagedService<'_> {
             Some((Obstacle::NotReady | Obstacle::CutOff | Obstacle::NfsPause, reason)) => Err((Code::Again, reason)),
             Some((Obstacle::Cpu, reason)) => {
                 let mut text = format!("{reason}, which its guest may be using; relocate it, which restarts it there");
-                if self.context.has(FeatureGate::OnlyHardwareOfCpusCounts) {
+                if self.context.has(ReplayRule::OnlyHardwareOfCpusCounts) {
                     let set = belay_proto::text::command(&["belay", "vm", "set", self.name.name(), "compare_cpu=0"]);
                     text += &format!(". If the hosts differ only in their version of QEMU, allow it with: {set}");
                 }

@@ -9,7 +9,7 @@ use crate::state::membership::record::NodeState;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::PlacementAttempts;
-use belay_proto::{Code, FeatureGate, NodeId, NodeMode, ServiceName};
+use belay_proto::{Code, NodeId, NodeMode, ReplayRule, ServiceName};
 
 /// The host where an administrator wants a service to start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl ManagedService<'_> {
         self.record.guest.end_series();
         self.record.resource_group.ignored = false;
         // Do not let an enable get a host fenced for the remains of an earlier failed stop.
-        if self.name.is_resource_group() && self.context.has(FeatureGate::EnableFencesNoHost) {
+        if self.name.is_resource_group() && self.context.has(ReplayRule::EnableFencesNoHost) {
             self.record.resource_group.spared =
                 self.record.suspects.iter().chain(self.record.extra_copies.keys()).copied().collect();
         } else {

@@ -6,7 +6,7 @@ use crate::state::journal::Cause;
 use crate::state::requests::Refusal;
 use crate::state::services::managed::ManagedService;
 use crate::state::services::record::PlacementAttempts;
-use belay_proto::{Code, FeatureGate};
+use belay_proto::{Code, ReplayRule};
 
 impl ManagedService<'_> {
     pub(super) fn stop(&mut self, then: AfterStop) -> Result<Progress, Refusal> {
@@ -25,7 +25,7 @@ impl ManagedService<'_> {
             Phase::Failed { .. } if !disabled => Err(self.refuse_in_phase(Code::Failure)),
             Phase::Disabled => {
                 // From now on it is disabled on request, which a start in libvirt does not undo.
-                if self.record.was_stopped_in_libvirt() && self.context.has(FeatureGate::StartsInLibvirtEnable) {
+                if self.record.was_stopped_in_libvirt() && self.context.has(ReplayRule::StartsInLibvirtEnable) {
                     self.record.waiting = None;
                 }
                 Ok(Progress::Done)
