@@ -85,7 +85,7 @@ fresh-12:
 	@tests/fresh/machine bookworm root 'make demo ONCE=1'
 fresh-13:
 	@tests/fresh/machine trixie newcomer 'make demo ONCE=1 && tests/fresh/varlinkctl'
-distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, cargo install, and real databases and Samba (CI does not run it)
+distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, cargo install, an upgrade from 0.3.0, and real databases and Samba (CI does not run it)
 	@packaging/install-prerequisites test && packaging/install-prerequisites package
 	$(CARGO) build --locked $(WORKSPACE) --bins --test lab
 	@$(MAKE) --no-print-directory deb PROFILE=debug
@@ -97,6 +97,9 @@ distributions: ## Debian 12, its upgrade to 13, Debian testing, virtqemud, rpm, 
 	tests/lab/linux/make
 	$(LAB) --ignored distributions/
 	tests/run --piece own-twins own-libvirt from-git
+	command -v cargo-deb >/dev/null || $(CARGO) install --quiet --locked cargo-deb
+	tests/release/build packages 0.3.0
+	$(LAB) --ignored outdated_
 	@$(MAKE) --no-print-directory debian-testing
 debian-testing: TESTING ?= forky
 debian-testing: ## the part of it that finds a Rust on Debian testing, and plays the scenes with libvirt's tools there

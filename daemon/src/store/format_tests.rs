@@ -1,4 +1,4 @@
-//! Tests with stores of other versions: real files of the first release, and files of a newer one.
+//! Tests with stores of other versions: real files of older releases, and files of a newer one.
 
 use super::convert::{KEPT, UNDONE, UNFINISHED};
 use super::tests::{bytes, tamper};
@@ -115,6 +115,30 @@ fn an_old_store_whose_configuration_is_refused_today_waits_for_a_corrected_file(
     assert!(matches!(start_with(&dir, None), Err(StoreError::OldConfig { .. })));
     assert!(bytes(&dir) == before);
     assert_eq!(start_with(&dir, Some(CONF)).unwrap().2, start(&old_store()).2);
+}
+
+#[test]
+fn an_outdated_store_is_raised_once_with_its_position_and_its_history_and_a_copy_is_kept() {
+    let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data/stores/885c742/node1");
+    let dir = TempDir::new().unwrap();
+    for name in [FILE_NAME, "belay.db-wal"] {
+        fs::write(dir.path().join(name), fs::read(stored.join(name)).unwrap()).unwrap();
+    }
+    let all = EventsParameters { last: Some(1000), ..EventsParameters::default() };
+    let (store, old) = Store::open(dir.path()).unwrap();
+    let history = store.history(&all).unwrap();
+    drop(store);
+    let before = contents(&dir, FILE_NAME);
+    let [first, second] = [(); 2].map(|()| {
+        let (store, loaded, state) = start(&dir);
+        assert_eq!((state.protocol(), loaded.entries.len()), (Protocol::RELEASED, 0));
+        assert_eq!((loaded.last(), state.term()), (old.last(), old.entries.last().unwrap().term));
+        assert_eq!((loaded.promised, loaded.lost), (old.promised, false));
+        assert_eq!(store.history(&all).unwrap(), history);
+        assert_eq!(contents(&dir, "belay.db.protocol-12"), before);
+        state
+    });
+    assert!(first.locked() && first == second);
 }
 
 #[test]

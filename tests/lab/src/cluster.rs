@@ -222,7 +222,12 @@ impl Cluster {
 /// The directory with Belay's packages of a build.
 #[must_use]
 pub fn packages(build: &str) -> PathBuf {
-    if build == released::BUILD { released::folder() } else { target().join("package").join(build) }.join("deb")
+    match build {
+        released::BUILD => released::folder(),
+        released::OUTDATED => released::folder().with_file_name(build),
+        _ => target().join("package").join(build),
+    }
+    .join("deb")
 }
 
 /// Packages a build if it is newer than its packages, and returns their directory. This compiles nothing, because a
@@ -236,6 +241,10 @@ pub fn make_packages(build: &str) -> Result<PathBuf> {
     }
     if build == released::BUILD {
         return released::file("deb");
+    }
+    if build == released::OUTDATED {
+        ensure!(packages(build).exists(), "no packages of {build}: run tests/release/build packages {build}");
+        return Ok(packages(build));
     }
     make(build, &["pack-deb", "CONSOLE=0"]).context("no packages; build belayd, belay and its agents first")?;
     Ok(packages(build))

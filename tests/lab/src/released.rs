@@ -11,6 +11,9 @@ pub const BUILD: &str = "released";
 /// The name for its release build, which only benchmarks use, and of that build's folder.
 pub const OPTIMISED: &str = "optimised";
 
+/// The name and the version of a release that is too old for a rolling upgrade. Only its packages are used.
+pub const OUTDATED: &str = "0.3.0";
+
 fn version_and_commit() -> (&'static str, &'static str) {
     include_str!("../../release/commits").lines().rev().find_map(|line| line.split_once(' ')).unwrap_or_default()
 }

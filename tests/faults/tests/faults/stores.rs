@@ -34,12 +34,24 @@ fn copy_folder(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// One daemon alone shows the stored state. Then all three go on from it; their VMs ended with their former boots.
+/// Removes the newest entries from a store, and their events, as if its host had lost power that much earlier.
+fn shorten_tail(store: &Path, entries: u32) -> Result<()> {
+    let conn = rusqlite::Connection::open(store.join("belay.db"))?;
+    let last: i64 = conn.query_row("SELECT max(idx) - ? FROM entries", [entries], |row| row.get(0))?;
+    ensure!(conn.execute("DELETE FROM entries WHERE idx > ?", [last])? == entries as usize, "its tail is too short");
+    Ok(conn.execute("DELETE FROM events WHERE idx > ?", [last]).map(drop)?)
+}
+
+/// One daemon alone shows the stored state. Then all three go on from it, although the others have shorter tails.
+/// Their VMs ended with their former boots.
 fn opens_whole(commit: &str, version: u64, events: usize, [disabled, frozen]: [&str; 2]) -> Result<Cluster> {
     let cluster = Cluster::build(&Configuration::of(&[]))?;
     for host in cluster.run.hosts() {
         copy_folder(&stored(commit).join(format!("node{}", host.id)), &host.store())?;
         fs::rename(host.store().join("cluster.conf"), host.config())?;
+        if host.id > 1 {
+            shorten_tail(&host.store(), 3 * host.id)?;
+        }
         fs::write(host.stopped(), "")?;
         // The resource agent of this machine must get no orders for the stored services.
         let options = fs::read_to_string(host.options())?;
@@ -178,6 +190,7 @@ fn has_local_state(commit: &str, overlay: &str) -> Result<()> {
         for record in &loaded.entries {
             state.apply(&record.entry);
         }
+        state.raise();
         let state = state.snapshot();
         for (name, part) in [("vm:tpm1", "tpm"), ("vm:web3", "snapshots")] {
             let files = all_entries.iter().find_map(|record| match &record.entry.what {

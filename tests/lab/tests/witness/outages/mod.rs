@@ -1,6 +1,7 @@
 //! Outages of the network on real hosts, whose watchdogs really reset them.
 
 mod cable;
+mod outdated;
 mod reset;
 mod rooms;
 mod switch;
@@ -59,7 +60,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         rooms,
         upgraded,
     ];
-    suites.into_iter().flat_map(Suite::tests).collect()
+    suites.into_iter().flat_map(Suite::tests).chain(outdated::tests()).collect()
 }
 
 /// A pipe accepts any timeout, so `timeout_seconds` must be the one that Belay will set.
