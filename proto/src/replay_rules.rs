@@ -114,8 +114,6 @@ rules! {
         ChangesOfFencingAreChecked,
         /// A fence method that works only after a kernel crash was considered protection for its host.
         DumpsAreNoProtection,
-        /// A new watchdog timeout took effect only when the daemon restarted.
-        WatchdogsChangeTheirTimeout,
         /// There was no cluster shutdown, and a stop that a host had made without quorum was ignored.
         ClustersShutDown,
         /// A VM did not prefer the restarted host that may have its newest TPM and UEFI variables.
@@ -144,8 +142,6 @@ rules! {
         VmsAreKnownByUuid,
         /// A start discarded an administrator's changes in libvirt, and the defaults that libvirt had chosen last time.
         VmsComeBackAsTheyWere,
-        /// A renamed VM was treated as a new VM.
-        RenamedVmsKeepTheirPast,
         /// The guard refused to resume a guest after a migration while the service that it needs was down.
         HaltedGuestsResumeWithoutDependency,
         /// With `two_node`, a new boot id of an incompatible member was taken as proof that it runs nothing.
@@ -195,8 +191,6 @@ rules! {
         LeavingMembersFence,
         /// The event about a failed attempt to switch a host on had the output of the agent.
         AgentOutputIsApart,
-        /// Belay switched on only hosts that it had fenced.
-        HostsAreSwitchedOnByRequest,
         /// When a daemon rejoined, the cluster stopped relying on its watchdog until it was armed anew.
         WatchdogsOutliveDaemons,
         /// When locating a VM, Belay did not probe its owner again at the end.
@@ -235,9 +229,6 @@ rules! {
         ShutdownsMigrateAnew,
         /// An enable that found leftovers of a failed stop had their host fenced, even twice within an hour.
         EnableFencesNoHost,
-        /// A fence device that reported a running member as off raised an alarm, but was still accepted as proof when
-        /// that host was lost.
-        FalseOffBarsDevices,
     }
     // From release 0.4.
     V0_4 {
@@ -248,8 +239,6 @@ rules! {
         HostsReportAddresses,
         /// The agent for Ceph's blocklist was given no addresses, so it could fence no host.
         BlocklistsFence,
-        /// A member was fenced even if Ceph or DRBD could not do without it.
-        StorageMayNeedAHost,
         /// Three plans each decided by themselves to fence a member, and storage fencing ignored working guests, free
         /// memory and `belay lock`.
         FencingIsWeighed,
@@ -290,11 +279,6 @@ rules! {
         HardwareCounts,
         /// `shutdown_timeout` expired even while the host's migrations were making progress.
         ShutdownsWaitForProgress,
-        /// Hosts wrote no heartbeats to the shared storage, so a false proof about a host that was cut off started its
-        /// VMs a second time.
-        WitnessesVeto,
-        /// The services of a host that was cut off and could not be fenced stayed there until an administrator acted.
-        HostsHandOver,
         /// No half of a cluster could open a term, unless `two_node` let both do so.
         WitnessesVote,
     }
@@ -310,8 +294,6 @@ rules! {
         SplitTieBreakersDisarm,
         /// CPU features that only an older QEMU reports kept guests from migrating to an updated host.
         OnlyHardwareOfCpusCounts,
-        /// Each edit of a VM in libvirt waited for an administrator, whatever `libvirt_edits` said.
-        EditsTakeEffect,
         /// A VM that was saved or shut down through libvirt stayed disabled when it was started through libvirt again.
         StartsInLibvirtEnable,
         /// A host stayed off if its BMC switched late, a member that switched itself off was noticed only in a first
@@ -327,12 +309,8 @@ rules! {
         SuspectsHideNoObstacle,
         /// A host whose libvirt hung was spared for an unmanaged VM that had exited since.
         ExitedGuestsSpareNoHost,
-        /// The VMs of a fenced host waited for its NFS lease, unless a hook could log in to the server.
-        NfsLocksAreReleased,
         /// The agent of a member that was cut off could close a host's storage port after that host had unfenced itself.
         LostAgentsAreOutwaited,
-        /// A percentage with its sign was an error in `cluster.conf`.
-        PercentSignsAreRead,
         /// A host that shut down stopped a VM as soon as its migration had failed once to each other host.
         RebootsRetryMigrations,
         /// A rolling update paused if the new version of Belay worded a known finding differently.

@@ -11,7 +11,7 @@ use crate::state::membership::record::NodeState;
 use crate::state::services::IndexKey;
 use crate::state::services::record::ServiceRecord;
 use belay_proto::witness::Pulse;
-use belay_proto::{NodeId, ReplayRule, ServiceName};
+use belay_proto::{NodeId, ServiceName};
 use std::collections::BTreeSet;
 
 /// Why a host is not asked to hand over.
@@ -36,8 +36,7 @@ impl State {
     pub(crate) fn needs_hand_over(&self, node: NodeId, victim: &Victim) -> bool {
         let Overview { context, membership, .. } = self.overview();
         // With `two_node` the victim has quorum too, and would ask this side to stop.
-        context.has(ReplayRule::HostsHandOver)
-            && !context.two_node()
+        !context.two_node()
             && (victim.failures > 0 || victim.no_method)
             && context.pulse(membership, node) == Some(Pulse::Writes)
             && membership.get(node).is_some_and(|record| {

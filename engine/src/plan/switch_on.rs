@@ -9,7 +9,7 @@ use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::fencing::SWITCH_ON_ATTEMPTS;
 use crate::state::fencing::victim::{SwitchOn, SwitchOnStage};
 use crate::state::membership::record::NodeState;
-use belay_proto::{NodeId, NodeMode, ReplayRule, Timestamp};
+use belay_proto::{NodeId, NodeMode, Timestamp};
 
 pub(super) const PLAN: Plan = Plan { run, due };
 
@@ -30,9 +30,7 @@ fn due(state: &State) -> Option<Timestamp> {
 
 fn next_step(state: &State, node: NodeId, task: &SwitchOn) -> Option<HostOrder> {
     let record = state.node(node)?;
-    let was_shut_down = record.node_state == NodeState::Left { stopped: true }
-        && task.asked
-        && state.overview().context.has(ReplayRule::HostsAreSwitchedOnByRequest);
+    let was_shut_down = record.node_state == NodeState::Left { stopped: true } && task.asked;
     if !matches!(record.node_state, NodeState::Down(_)) && !was_shut_down {
         return Some(HostOrder::EndSwitchOn);
     }

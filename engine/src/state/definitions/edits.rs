@@ -10,13 +10,12 @@ use crate::state::context::Context;
 use belay_config::definition::{VmDefinition, replaced_image};
 use belay_config::model::LibvirtEdits;
 use belay_proto::disk_claims::DiskClaims;
-use belay_proto::{DefinitionText, NodeId, ReplayRule, ServiceName};
+use belay_proto::{DefinitionText, NodeId, ServiceName};
 
 impl Context {
     /// Whether edits in libvirt take effect. With an older protocol, they may all wait for an administrator.
     pub(crate) fn adopts_edits(&self) -> bool {
-        self.has(ReplayRule::EditsTakeEffect)
-            && self.cluster().is_some_and(|it| it.libvirt_edits == LibvirtEdits::Adopt)
+        self.cluster().is_some_and(|it| it.libvirt_edits == LibvirtEdits::Adopt)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::state::services::record::ServiceRecord;
 use belay_config::definition::VmDefinition;
 use belay_proto::history::EventName;
 use belay_proto::local_state::{LocalStateItem, Part};
-use belay_proto::{DefinitionText, ReplayRule, ServiceName};
+use belay_proto::{DefinitionText, ServiceName};
 use std::collections::BTreeMap;
 
 /// A VM's state under its old name, captured before the new configuration drops it.
@@ -36,9 +36,6 @@ impl State {
     /// The VMs that these definitions would rename. If the old name remains in the configuration, `renamed::refusal`
     /// rejects the change.
     pub(in crate::state) fn renames(&self, definitions: &BTreeMap<ServiceName, DefinitionText>) -> Vec<Rename> {
-        if !self.context.has(ReplayRule::RenamedVmsKeepTheirPast) {
-            return Vec::new();
-        }
         let added = definitions.iter().filter(|(vm, _)| !self.services.contains_key(vm));
         let added: BTreeMap<_, _> =
             added.filter_map(|(vm, text)| Some((VmDefinition::read(text).ok()?.uuid?, vm))).collect();

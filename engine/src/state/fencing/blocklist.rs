@@ -31,15 +31,10 @@ fn addresses(membership: &Membership, node: NodeId) -> Vec<String> {
 }
 
 /// The fence devices to use for a host, with the host's addresses added as a parameter of each blocklist device.
-///
-/// During a rolling upgrade the list is empty, which makes the agent fail. Older members would mistake its success for
-/// a power cut.
 pub(crate) fn devices_for(context: &Context, membership: &Membership, node: NodeId) -> BTreeMap<String, FenceDevice> {
     let mut devices = context.cluster().map(|config| config.fence_devices.clone()).unwrap_or_default();
-    let has_rule = context.has(ReplayRule::BlocklistsFence);
     for device in devices.values_mut().filter(|device| device.is_blocklist()) {
-        let list = if has_rule { addresses(membership, node).join(",") } else { String::new() };
-        device.arguments.push(("addresses".to_owned(), list));
+        device.arguments.push(("addresses".to_owned(), addresses(membership, node).join(",")));
     }
     devices
 }

@@ -23,7 +23,7 @@ use crate::state::membership::record::NodeRecord;
 use belay_proto::history::EventName;
 use belay_proto::nfs::{Identity, Share, Support};
 use belay_proto::witness::Pulse;
-use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
+use belay_proto::{NodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -57,8 +57,7 @@ pub(crate) enum LeaseWait<'a> {
 
 impl Context {
     pub(crate) fn releases_nfs_locks(&self) -> bool {
-        self.has(ReplayRule::NfsLocksAreReleased)
-            && self.cluster().is_some_and(|config| config.fence_daemon.release_nfs_locks == Some(true))
+        self.cluster().is_some_and(|config| config.fence_daemon.release_nfs_locks == Some(true))
     }
 }
 

@@ -25,7 +25,7 @@ use super::super::membership::record::NodeRecord;
 use super::Membership;
 use belay_config::model::WatchdogUse;
 use belay_proto::history::EventName;
-use belay_proto::{Index, NodeId, ReplayRule, Span};
+use belay_proto::{Index, NodeId, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -126,7 +126,7 @@ pub(in crate::state) fn note_armed(state: &mut State, from: NodeId, asked: Index
 /// member may change it once that request is committed.
 pub(in crate::state) fn note_outdated(context: &Context, membership: &mut Membership, from: NodeId, asked: Index) {
     let is_last = |record: &NodeRecord| record.in_view() && record.watchdog.wanted && record.watchdog.asked == asked;
-    if context.has(ReplayRule::WatchdogsChangeTheirTimeout) && membership.get(from).is_some_and(is_last) {
+    if membership.get(from).is_some_and(is_last) {
         membership.ask_for_watchdog(context, from, true);
     }
 }

@@ -73,10 +73,9 @@ impl Witnesses {
 }
 
 impl Context {
-    /// Whether the protocol and the configuration allow heartbeats.
+    /// Whether the configuration allows heartbeats.
     pub(crate) fn allows_witnesses(&self) -> bool {
-        self.has(ReplayRule::WitnessesVeto)
-            && self.cluster().is_some_and(|config| config.witness.usage == WitnessUse::Auto)
+        self.cluster().is_some_and(|config| config.witness.usage == WitnessUse::Auto)
     }
 
     /// The witnesses that hosts should use, the configured one first.

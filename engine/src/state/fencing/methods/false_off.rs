@@ -14,7 +14,7 @@ use crate::state::fencing::checks::silent_within;
 use crate::state::membership::Membership;
 use belay_config::model::{Cluster, Device, Method, Node};
 use belay_proto::entry::{DeviceProblem, Presence};
-use belay_proto::{NodeId, ReplayRule, Span};
+use belay_proto::{NodeId, Span};
 use std::collections::BTreeSet;
 
 /// With a quorum device, corosync may need this much longer to form a new ring. This is its default `sync_timeout`.
@@ -27,8 +27,7 @@ pub(crate) fn missed_within(config: &Cluster) -> Span {
 
 /// The current `Presence` of each member, ordered by node id.
 pub(crate) fn presences(context: &Context, membership: &Membership) -> impl Iterator<Item = (NodeId, Presence)> {
-    let version =
-        if context.has(ReplayRule::FalseOffBarsDevices) { context.cluster().map(|it| it.version) } else { None };
+    let version = context.cluster().map(|it| it.version);
     let members = membership.iter().filter(|(_, record)| record.in_view());
     members.filter_map(move |(id, record)| Some((id, Presence { since: record.since, version: version? })))
 }
