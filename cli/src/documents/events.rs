@@ -15,9 +15,7 @@ belay events --json | jq 'select(.name == \"host-lost\")'
 journalctl BELAY_EVENT=host-lost
 ```
 
-An event that was recorded by Belay 0.2.0 or earlier has a name only if that is needed to report
-[failovers](json.md#failovers). The same applies to events that a host missed while some member was still running such a
-version.
+The oldest events of an upgraded cluster may have no name.
 
 The events are grouped by [kind](journal.md#kinds). The tables give their highest severity: the steps of a fencing that
 an administrator has asked for, as in a fence test, are only notices.

@@ -83,5 +83,5 @@ fn a_percentage_may_have_its_sign_once_all_hosts_accept_that() {
     let text = "<cluster name='c' config_version='1'><clusternodes><clusternode name='n' nodeid='1'/></clusternodes>\
                 <rm reserve_percent='10 %'/></cluster>";
     assert_eq!(model(text).reserve_percent, Some(10));
-    assert!(belay_config::read_for(belay_proto::Protocol::V0_4, "cluster.conf", text).has_errors());
+    assert_eq!(belay_config::read("cluster.conf", text).protocol, belay_proto::Protocol::V0_5);
 }
