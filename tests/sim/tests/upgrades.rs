@@ -86,7 +86,7 @@ fn a_host_that_gets_the_older_build_again_says_so_stops_acting_and_is_not_fenced
     assert_eq!(sim.violation(), None, "{}", sim.trace.tail());
     assert_eq!((sim.places("a"), sim.places("b")), places, "its VM runs on");
     let alarms = (alarms(&sim, host), alarms(&sim, other));
-    assert!(alarms.0.iter().any(|alarm| alarm.text.contains("cannot read its store")), "{alarms:?}");
+    assert!(alarms.0.iter().any(|alarm| alarm.text.contains("does not know protocol")), "{alarms:?}");
     assert!(alarms.1.iter().any(|alarm| alarm.is(AlarmKind::HostLeftOut)), "{alarms:?}");
     upgrade(&mut sim, host);
     sim.settle(400_000);
