@@ -96,7 +96,7 @@ pub fn read(file_name: &str, text: &str) -> Reading {
     read_for(Protocol::NEWEST, file_name, text)
 }
 
-/// Reads a configuration as a cluster with this protocol does. Without the feature gate [`ReplayRule::ServicesRun`],
+/// Reads a configuration as a cluster with this protocol does. Without the replay rule [`ReplayRule::ServicesRun`],
 /// `<service>` is ignored.
 #[must_use]
 pub fn read_for(protocol: Protocol, file_name: &str, text: &str) -> Reading {

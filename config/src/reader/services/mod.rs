@@ -1,6 +1,6 @@
 //! Reads `<service>` elements, which are resource groups.
 //!
-//! Before the feature gate [`ReplayRule::ServicesRun`], Belay ignored these elements, and an active configuration must
+//! Before the replay rule [`ReplayRule::ServicesRun`], Belay ignored these elements, and an active configuration must
 //! stay readable after an upgrade. So nothing here refuses a file. Within [`Findings::of_service`], an error is
 //! recorded as a mistake, and the first one becomes the group's *flaw*, which keeps only that group from starting.
 //!
