@@ -2,7 +2,7 @@
 //!
 //! They run only while a member with such a release is in the cluster, and when a store that such a release wrote is
 //! replayed. All members must reach the same result, so their decisions must never change. Delete them together with
-//! the feature gate [`belay_proto::ReplayRule::FencingIsWeighed`].
+//! the replay rule [`belay_proto::ReplayRule::FencingIsWeighed`].
 
 mod failed_stops;
 mod libvirt;
