@@ -46,6 +46,8 @@ pub(super) struct WatchedService {
     stray: Option<Stray>,
     /// Whether this host has reported a stray copy, and has yet to report its exit.
     pub(super) reported_copy: bool,
+    /// When to report that exit at the latest, if only a list has shown it so far.
+    exit_report_due: Option<Moment>,
     /// Whether this host has reported the domain's state as unknown, and has yet to report the real state.
     pub(super) reported_unknown: bool,
 }
@@ -106,8 +108,10 @@ impl DomainMonitor {
         let known = hypervisor.domains.get(domain);
         let (running, pid) = known.map_or((false, None), |known| (known.running, known.pid));
         let (outgoing, received) = known.map_or((None, false), |known| (known.outgoing, known.received.is_some()));
+        let known_why = known.and_then(|known| known.why);
         let has_work = self.worked_on.contains(&assigned.service);
         let watched = self.services.entry(assigned.service.clone()).or_default();
+        let waits_until = watched.exit_report_due.take();
         if !watched.expects(assigned) {
             watched.expected = None;
             watched.misses = 0;
@@ -137,8 +141,15 @@ impl DomainMonitor {
         if !running || watched.busy || has_work || may_be_only_copy || !must_not_run(assigned) {
             watched.stray = None;
             // Report the exit of a stray copy, because until then the cluster starts the service nowhere else.
-            if !running && !watched.busy && !has_work && std::mem::take(&mut watched.reported_copy) {
-                let why = why_gone(self.hypervisors.get(&uri), domain);
+            if !running && !watched.busy && !has_work && watched.reported_copy {
+                let why = known_why.unwrap_or(GoneReason::Missing);
+                // A list can overtake the event that says that the copy has migrated, and so may run elsewhere.
+                let due = waits_until.unwrap_or(now + self.settings.settle);
+                if why == GoneReason::Missing && now < due {
+                    watched.exit_report_due = Some(due);
+                    return hypervisor.list_after(now, self.settings.settle);
+                }
+                watched.reported_copy = false;
                 self.observe(assigned, Observation::Gone { why });
             }
             return;
@@ -240,6 +251,11 @@ impl DomainMonitor {
             (true, Some(_), Some(_)) => true,
             (true, _, _) => false,
             (false, _, _) if expected => false,
+            // A list has shown the exit already, but not its reason.
+            (false, _, _) if known.why.is_none() => {
+                known.why = Some(why);
+                return self.review_domain(now, domain);
+            }
             // A duplicate: the kernel and libvirt both report the same exit.
             (false, _, _) => return,
         };

@@ -443,10 +443,25 @@ fn the_end_of_a_reported_copy_is_reported() {
     assert_eq!(host.reports(), ["1 Running"]);
     host.wait(Duration::from_secs(60));
     host.lists(&[]);
+    host.wait(Duration::from_secs(1));
+    host.lists(&[]);
     assert_eq!(host.reports(), [MISSING]);
     host.wait(Duration::from_secs(60));
     host.lists(&[]);
     assert_eq!(host.reports(), [""; 0]);
+}
+
+#[test]
+fn the_end_of_a_copy_is_reported_with_its_reason_although_a_list_came_first() {
+    let mut host = Host::new();
+    host.lists(&[]);
+    host.state("web1", 1, ServiceState::Disabled, false);
+    host.started("web1", 10);
+    host.wait(Duration::from_secs(60));
+    assert_eq!(host.reports(), ["1 Running"]);
+    host.lists(&[]);
+    host.gone("web1", Some(10));
+    assert_eq!(host.reports(), [DIED]);
 }
 
 #[test]
