@@ -30,6 +30,8 @@ pub enum FeatureGate {
     LayoutIsNoChange,
     /// The hash that members compare was that of the snapshot, with the wording of events and answers.
     WordingIsNotHashed,
+    /// A VM whose QEMU had exited while libvirt hung raised `vm-down` only if its host had seen the exit itself.
+    ExitedGuestsAreDown,
 }
 
 impl Gate for FeatureGate {

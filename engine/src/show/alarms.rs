@@ -19,7 +19,7 @@ use crate::state::services::stored_reasons::StartWait;
 use belay_proto::alarm::{Alarm, AlarmKind};
 use belay_proto::serving::Serving;
 use belay_proto::text::command;
-use belay_proto::{NodeId, ServiceName, Span, Timestamp};
+use belay_proto::{FeatureGate, NodeId, ServiceName, Span, Timestamp};
 
 /// A service that should be running raises an alarm once it has been down for this long.
 const LONG_DOWN: Span = Span::seconds(600);
@@ -93,6 +93,7 @@ impl State {
                 let kind = if name.is_resource_group() { AlarmKind::ServiceDown } else { AlarmKind::VmDown };
                 alarms.push(kind.alarm(text).on(owner()).of([name]));
             }
+            alarms.extend(exited_guest_alarm(overview, name, record, now));
             alarms.extend(dead_frozen_alarm(self, name, record, now));
             alarms.extend(super::guests::alarms(overview, name, record, now));
             alarms.extend(super::disk_locks::alarm(overview, name, record, now));
@@ -102,6 +103,25 @@ impl State {
         }
         by_urgency(overview, alarms)
     }
+}
+
+/// The alarm for a VM that still counts as started, because only libvirt could say why its QEMU has exited.
+fn exited_guest_alarm(
+    overview: Overview<'_>,
+    name: &ServiceName,
+    record: &ServiceRecord,
+    now: Timestamp,
+) -> Option<Alarm> {
+    let Phase::Started { owner } = record.phase else { return None };
+    let node = overview.membership.get(owner).filter(|node| node.in_view())?;
+    let outage = now.since(node.hypervisor.unresponsive_since()?);
+    let is_late = outage >= LONG_DOWN;
+    let has_exited = !name.is_resource_group() && !overview.may_have_process(node, name);
+    (is_late && has_exited && !record.frozen && overview.context.has(FeatureGate::ExitedGuestsAreDown)).then(|| {
+        let host = overview.context.node_name(owner);
+        let text = format!("{name} is down: its QEMU on {host} has exited, and libvirt there does not answer");
+        AlarmKind::VmDown.alarm(text).on([host]).of([name])
+    })
 }
 
 /// The alarm for a frozen VM that has died. It comes late, because a VM is often frozen in order to restart it by hand.
