@@ -60,6 +60,10 @@ const OTHER_LINTS: Group = unprivileged("other-lints", &["lints"], &["lints/", "
 /// The optimised simulator.
 pub const SIMULATOR: Group = unprivileged("simulator", &[], &["sim/", "engine/"]);
 
+/// The scenarios that `cargo test` plays with one seed. [`SIMULATOR`] plays them with the same seed and two more, as
+/// `sim/scenario_seeds`.
+pub const UNOPTIMISED_SCENARIOS: &str = "sim/scenario_files/";
+
 /// The scenes that use libvirt's own tools, whose behaviour differs most between its versions. Each CI run includes
 /// them.
 const LIBVIRT_TOOLS: Group = with_hosts(
@@ -155,8 +159,7 @@ const STAY_IGNORED: &[&str] = &[
     "fence-demo/agent/the_supervisor_of_a_host",
     // It reads other people's files, which are not part of the project.
     "config/reader/samples::real_files_get_the_right_findings",
-    // The optimised build runs them as `sim/scenario_seeds`.
-    "sim/scenario_files/",
+    UNOPTIMISED_SCENARIOS,
 ];
 
 /// All groups, in the order in which a test's name is matched against them.

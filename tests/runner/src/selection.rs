@@ -82,9 +82,12 @@ impl Selection {
         self.0.iter().any(|filter| filter.may_have(prefix))
     }
 
-    /// Whether it has this test.
+    /// Whether it has this test. A run plays each scenario in only one build.
     #[must_use]
     pub fn has(&self, name: &str, group: &Group) -> bool {
+        if name.starts_with(groups::UNOPTIMISED_SCENARIOS) && self.has_group(&groups::SIMULATOR) {
+            return false;
+        }
         self.0.iter().any(|filter| match filter {
             Filter::Group(selected) => *selected == group,
             Filter::Text { prefix, text } => name.strip_prefix(prefix).is_some_and(|rest| rest.contains(text)),

@@ -168,6 +168,17 @@ fn only_selects_by_the_part_and_a_text_in_the_rest() {
 }
 
 #[test]
+fn each_level_plays_a_scenario_in_one_build() {
+    let builds = |selection: Selection| {
+        let unoptimised = selection.has("sim/scenario_files/any", &groups::CARGO);
+        (unoptimised, selection.has("sim/scenario_seeds/any", &groups::SIMULATOR))
+    };
+    assert_eq!(builds(Selection::of_groups(groups::TEST)), (true, false));
+    assert_eq!(builds(Selection::of_groups(groups::of_commit("0000000").unwrap())), (false, true));
+    assert_eq!(builds(Selection::of_groups(groups::of_test_all())), (false, true));
+}
+
+#[test]
 fn after_a_failed_build_its_tests_are_repeated() {
     let after = |build: &str| Selection::failed([build.to_owned()].into());
     assert!(after("build/tests").has_group(&groups::CARGO));

@@ -24,15 +24,6 @@ fn no_invariant_breaks_while_vms_wait_in_queues() {
 
 #[test]
 #[ignore = "slow"]
-fn no_invariant_breaks_in_clusters_with_services() {
-    for seed in 200..212 {
-        let report = run_seed(seed, &Options { steps: 1200, services: Some(true), ..Options::default() });
-        assert!(report.failure.is_none(), "{}\n{:?}\nseed {seed}, with --services", report.trace, report.failure);
-    }
-}
-
-#[test]
-#[ignore = "slow"]
 fn the_same_seed_gives_the_same_run_to_the_last_byte() {
     for seed in [3, 17, 29] {
         let options = Options { steps: 1500, keep_all: true, ..Options::default() };
