@@ -244,6 +244,8 @@ impl DomainMonitor {
         let clock = self.clock;
         let assigned = self.assigned(uri, domain);
         let expected = assigned.as_ref().is_some_and(|assigned| self.expects(assigned));
+        let watched = assigned.as_ref().and_then(|assigned| self.services.get(&assigned.service));
+        let owes_report = watched.is_some_and(|watched| watched.reported_copy);
         let Some(hypervisor) = self.hypervisors.get_mut(uri) else { return };
         let known = hypervisor.record_mut(domain);
         let certain = match (known.running, known.pid, pid) {
@@ -252,11 +254,11 @@ impl DomainMonitor {
             (true, _, _) => false,
             (false, _, _) if expected => false,
             // A list has shown the exit already, but not its reason.
-            (false, _, _) if known.why.is_none() => {
+            (false, _, _) if owes_report && known.why.is_none() => {
                 known.why = Some(why);
                 return self.review_domain(now, domain);
             }
-            // A duplicate: the kernel and libvirt both report the same exit.
+            // A duplicate: the kernel and libvirt both report the same exit, or a job has reported it as its outcome.
             (false, _, _) => return,
         };
         known.why = Some(why);

@@ -465,6 +465,21 @@ fn the_end_of_a_copy_is_reported_with_its_reason_although_a_list_came_first() {
 }
 
 #[test]
+fn the_late_event_of_an_ordered_stop_is_not_taken_for_the_guests_wish() {
+    let mut host = Host::with_web1(&[("web1", 10)]);
+    host.state("web1", 1, ServiceState::Stopping, true);
+    host.began("web1");
+    host.job("web1", 1, Some(WorkOutcome::Stopped), None);
+    let (name, why) = ("web1".to_owned(), GoneReason::GuestShutdown);
+    host.event(AgentEvent::Gone { name, why, pid: Some(10), witness: Witness::Pidfd });
+    host.reports();
+    // The cluster has lost the stop, as after a split.
+    host.state("web1", 1, ServiceState::Started, true);
+    host.lists(&[]);
+    assert_eq!(host.reports(), [MISSING]);
+}
+
+#[test]
 fn a_copy_that_ends_before_it_was_reported_is_never_reported() {
     let mut host = Host::new();
     host.lists(&[]);
