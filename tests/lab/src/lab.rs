@@ -129,6 +129,15 @@ impl Lab {
         self.bmcs.calls().iter().filter(|call| call.request == "set power 0").count()
     }
 
+    /// Whether BMCs have switched off this host and no other. Requests cannot be counted for that, because a slow BMC
+    /// can get the same one twice.
+    #[must_use]
+    pub fn has_fenced_only(&self, host: &Host) -> bool {
+        let calls = self.bmcs.calls();
+        let mut offs = calls.iter().filter(|call| call.request == "set power 0").peekable();
+        offs.peek().is_some() && offs.all(|call| call.host == host.name)
+    }
+
     /// Changes how a host's BMC switches it off; `None` for at once.
     pub fn set_habit(&self, host: &Host, habit: Option<BmcFault>) {
         self.bmcs.set_habit(&host.name, habit);
