@@ -123,19 +123,13 @@ impl Lab {
         self.bmcs.calls().into_iter().filter(|call| call.host == host).collect()
     }
 
-    /// How often BMCs switched a host off.
+    /// How often BMCs switched a host off. A slow BMC can get the same request twice in a row, which counts once.
     #[must_use]
     pub fn fenced(&self) -> usize {
-        self.bmcs.calls().iter().filter(|call| call.request == "set power 0").count()
-    }
-
-    /// Whether BMCs have switched off this host and no other. Requests cannot be counted for that, because a slow BMC
-    /// can get the same one twice.
-    #[must_use]
-    pub fn has_fenced_only(&self, host: &Host) -> bool {
-        let calls = self.bmcs.calls();
-        let mut offs = calls.iter().filter(|call| call.request == "set power 0").peekable();
-        offs.peek().is_some() && offs.all(|call| call.host == host.name)
+        let mut calls = self.bmcs.calls();
+        calls.sort_by(|one, other| one.host.cmp(&other.host));
+        calls.dedup_by(|one, other| one.host == other.host && one.request == other.request);
+        calls.iter().filter(|call| call.request == "set power 0").count()
     }
 
     /// Changes how a host's BMC switches it off; `None` for at once.

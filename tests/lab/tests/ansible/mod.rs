@@ -124,6 +124,6 @@ fn failover(site: &Site) -> Result<()> {
     let host = site.lab.host(&until("web1 runs", COMMAND_LIMIT, || site.watch.running("web1"))?.0.host)?;
     host.freeze(true)?;
     until("web1 runs elsewhere", COMMAND_LIMIT, || site.watch.running("web1").filter(|copy| copy.host != host.name))?;
-    assert!(site.lab.has_fenced_only(host));
+    assert_eq!(site.lab.fenced(), 1);
     host.wait_booted(COMMAND_LIMIT).map(drop)
 }

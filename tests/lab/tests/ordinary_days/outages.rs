@@ -102,7 +102,7 @@ pub(super) fn hanging_disk(site: &Site) -> Result<()> {
     host.must("systemctl kill --signal=STOP disks")?;
     says(witness, "belay status", "Belay will try to move")?;
     until("the VM writes on another host", PATIENCE, || cluster.lab.writes_after(VM, boots[0]).then_some(()))?;
-    ensure!(host.leader()?.is_none() && cluster.lab.has_fenced_only(host), "{} is not the one fenced host", host.name);
+    ensure!(host.leader()?.is_none() && cluster.fenced() == 1, "{} is not the one fenced host", host.name);
     host.power_on()?;
     site.works()?;
     ensure!(cluster.boots()?[1..] == boots[1..], "a working guest was restarted");

@@ -146,7 +146,7 @@ pub(super) fn lose_host(site: &Site) -> Result<()> {
     lost.freeze(true)?;
     let (copy, _) =
         until("web1 runs elsewhere", PATIENCE, || watch.running("web1").filter(|copy| copy.host != lost.name))?;
-    ensure!(lab.has_fenced_only(lost));
+    ensure!(lab.fenced() == 1 && lab.bmc(&lost.name).iter().any(|call| call.request == "set power 0"));
     lost.wait_booted(PATIENCE)?;
     let survivor = lab.host(&copy.host)?;
     until("the host is back", PATIENCE, || {
