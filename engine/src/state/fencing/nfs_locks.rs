@@ -1,7 +1,8 @@
 //! Decides when the members may announce a fenced host's restart to its NFS servers, which then drop its locks.
 //!
-//! A server does not check that the host is dead. If the host is alive, its guests lose their locks, and their writes
-//! fail. So an announcement needs all of the following, and otherwise the VMs wait for the lease:
+//! A server does not check that the host is dead, and the announcement is no fence: a living host's guests lose their
+//! locks, but writes that its kernel has queued can still land. So an announcement needs all of the following, and
+//! otherwise the VMs wait for the lease:
 //!
 //! * A committed proof that the host is off, and not only cut off or assumed to be off (`work/addresses.rs`).
 //! * A witness on which the host's heartbeat has stopped, as evidence that does not depend on the fence device.
