@@ -38,6 +38,12 @@ impl Sim {
     /// Runs for some time, and returns whether each service stayed where it was, unless it had a cause to move.
     pub fn stays_converged(&mut self, for_ms: u64) -> bool {
         self.facts.late_causes.clear();
+        // A fenced host gets no service for a minute after its NFS locks were released, so its failback comes late.
+        let pauses = |id: &NodeId| {
+            self.member().and_then(|(_, state)| state.node(*id)).is_some_and(|it| it.nfs_restart.is_some())
+        };
+        let pausing = Vec::from_iter(self.ids().into_iter().filter(pauses));
+        self.facts.late_causes.extend(pausing.into_iter().map(LateCause::Host));
         let (resting, health) = (self.resting_services(), self.known_health());
         let before = Vec::from_iter(
             self.shape.all().map(|vm| (vm.name.clone(), self.places(&vm.name), self.start_count(&vm.name))),
