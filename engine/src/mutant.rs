@@ -267,6 +267,14 @@ mutants! {
     ConfiguredRideOutCounts,
     /// A daemon that starts during an outage rides it out from then on.
     RideOutNeedsNoEcho,
+    /// A lease from the witness counts from the moment at which the read returned.
+    LeaseCountsFromTheEndOfARead,
+    /// A host renews its lease on a witness to which the others had stopped writing.
+    CopiesOfAWitnessRenewLeases,
+    /// The wait for a watchdog counts from the order to write the revocation, and not from its acknowledgement.
+    RevocationCountsFromItsOrder,
+    /// The wait for a watchdog counts from the attempt, although the host renews its lease on the witness.
+    LeasesNeedNoRevocation,
     /// A lost host counts as reset before its watchdog must have fired.
     ResetTooEarly,
     /// A host that is fenced on request counts as down as soon as a device says so, although it still answers.

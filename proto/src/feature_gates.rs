@@ -32,6 +32,8 @@ pub enum FeatureGate {
     WordingIsNotHashed,
     /// A VM whose QEMU had exited while libvirt hung raised `vm-down` only if its host had seen the exit itself.
     ExitedGuestsAreDown,
+    /// Only a majority renewed the lease under which a host feeds its watchdog.
+    WitnessesRenewLeases,
 }
 
 impl Gate for FeatureGate {

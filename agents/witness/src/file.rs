@@ -90,7 +90,7 @@ fn refresh_names(witness: &Witness) -> io::Result<()> {
 }
 
 /// Opens a file for direct I/O. Where the file system lacks that, the other hosts' heartbeats may be seen late or never,
-/// which raises an alarm and is otherwise harmless. Ballots and claims are refused there.
+/// which raises an alarm and is otherwise harmless. Ballots and claims are refused there, and a read renews no lease.
 pub(crate) fn open_direct(path: &Path, writes: bool, flags: i32) -> io::Result<File> {
     let open = |more| OpenOptions::new().read(true).write(writes).custom_flags(O_DSYNC | flags | more).open(path);
     open(O_DIRECT).or_else(|error| if error.kind() == ErrorKind::InvalidInput { open(0) } else { Err(error) })

@@ -11,8 +11,9 @@
 //!
 //! A message begins with an answer: its progress (4 bytes: 0 for no answer, else its position in `PROGRESS` from 1), its
 //! boot (8) and its index (8). Then come the number of requests (4), and for each one the node id (4), the boot (8), the
-//! term (8), the index (8) and the hash of the services (8). If there is room, it ends with the term of the last request of
-//! an administrator (8), or 0.
+//! term (8), the index (8) and the hash of the services (8). If there is room, the term of the last request of an
+//! administrator (8) or 0 follows, and then one bit for each slot (32), which revokes the lease of that slot's host. The
+//! lowest bit of the first byte is that of slot 0.
 //!
 //! A ballot has its kind, 2 (4 bytes), the node id (4) and the term (8). A claim has the kind 3, and continues with the
 //! term (8) and the index (8) of its base, the number of its voters (4), and their node ids (4 each). Until it is first
@@ -162,6 +163,9 @@ pub(crate) fn heartbeat(key: &Key, id: WitnessId, slot: u16, node: NodeId, beat:
         record.extend([it.boot, it.term.0, it.index.0, it.services].map(u64::to_le_bytes).concat());
     }
     record.extend(message.last_request.unwrap_or_default().0.to_le_bytes());
+    let bits =
+        |first: u16| (0..8).filter(|bit| message.revoked.contains(&(first + bit))).map(|bit| 1_u8 << bit).sum::<u8>();
+    record.extend((0..SLOTS).step_by(8).map(bits));
     sign(key, id, slot, record)
 }
 
@@ -189,6 +193,8 @@ fn parse_heartbeat(mut fields: Fields<'_>) -> Option<Slot> {
         message.requests.insert(host, Request { boot, term, index: Index(fields.u64()?), services: fields.u64()? });
     }
     message.last_request = fields.u64().map(Term).filter(|term| (Term(1)..=TERM_MAX).contains(term));
+    let bits = fields.take::<{ SLOTS as usize / 8 }>().unwrap_or_default();
+    message.revoked = (0..SLOTS).filter(|slot| bits[usize::from(slot / 8)] >> (slot % 8) & 1 == 1).collect();
     Some(Slot::Beat(node, beat, message))
 }
 
@@ -288,15 +294,33 @@ mod tests {
     fn the_message_of_format_1_stays_as_it_is() {
         let request = Request { boot: 5, term: Term(6), index: Index(7), services: 8 };
         let answer = Some(Answer { boot: 10, index: Index(9), progress: Progress::Released });
-        let mut message = Message { requests: [(NodeId(4), request)].into(), answer, last_request: None };
+        let mut message = Message { requests: [(NodeId(4), request)].into(), answer, ..Message::default() };
         let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message);
         let expected = "05000000 0a00000000000000 0900000000000000 01000000 \
                         04000000 0500000000000000 0600000000000000 0700000000000000 0800000000000000";
         assert_eq!(hex(&record[24..84]), expected.replace(' ', ""));
 
         message.requests = (1..).map(|host| (NodeId(host), request)).take(REQUESTS_MAX).collect();
+        (message.last_request, message.revoked) = (Some(Term(11)), (0..SLOTS).collect());
         let full = witness_with(2, &heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message));
         assert_eq!(read_heartbeat(&KEY, ID, 2, &full), Slot::Beat(NodeId(3), BEAT, message));
+    }
+
+    #[test]
+    fn each_revocation_is_the_bit_of_its_slot() {
+        let message = Message { revoked: [0, 10, 255].into(), ..Message::default() };
+        let record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &message);
+        assert_eq!(hex(&record[56..88]), format!("0104{}80", "00".repeat(29)));
+        assert_eq!(read_heartbeat(&KEY, ID, 2, &witness_with(2, &record)), Slot::Beat(NodeId(3), BEAT, message));
+    }
+
+    #[test]
+    fn a_record_that_is_filled_with_requests_revokes_nothing() {
+        let mut record = heartbeat(&KEY, ID, 2, NodeId(3), BEAT, &Message::default());
+        record[44] = 12;
+        record[48..].fill(0xff);
+        let read = read_heartbeat(&KEY, ID, 2, &witness_with(2, &sign(&KEY, ID, 2, record)));
+        assert!(matches!(read, Slot::Beat(.., message) if message.revoked.is_empty()));
     }
 
     #[test]

@@ -76,11 +76,11 @@ pub(super) fn run(socket: &Path, command: &ArmCommand, console: &mut Console) ->
 /// A lost host cannot learn that the cluster is disarmed. The command has succeeded, so a failure here is ignored.
 fn warn_of_watchdogs(socket: &Path, console: &mut Console) {
     let Ok(state) = simulation::copy(socket) else { return };
-    for (host, _) in
-        state.victims().filter(|(host, _)| state.node(*host).is_some_and(|it| it.watchdog.timeout.is_some()))
-    {
+    let watchdogs = state.victims().filter_map(|(host, _)| Some((host, &state.node(host)?.watchdog)));
+    for (host, watchdog) in watchdogs.filter(|(_, watchdog)| watchdog.timeout.is_some()) {
+        let unless = if watchdog.reads_witness() { " unless it reads the witness" } else { "" };
         console.print_error(&format!(
-            "warning: {} is lost, so its watchdog still resets it. Its VMs then stay down until you run: belay arm",
+            "warning: {} is lost, so its watchdog still resets it{unless}. Its VMs then stay down until you run: belay arm",
             state.node_name(host)
         ));
     }

@@ -172,7 +172,7 @@ rows! { FenceDaemon {
     /// Assumes that hosts which have not joined since the cluster formed are off, instead of fencing them. If such a host is in
     /// fact running a VM, that VM can [run twice](reference/split-brain.md).
     "clean_start": Switch(Integer) => clean_start;
-    /// Which hosts use [watchdog fencing](how-to/watchdog.md), and so reset themselves when they are cut off from the majority.
+    /// Which hosts use [watchdog fencing](how-to/watchdog.md), and so reset themselves when they lose their lease.
     /// `auto`: the hosts without a fence method. `always`: all hosts. `fallback`: all hosts once the cluster has three or more,
     /// or a tie-breaker, and otherwise the same as `auto`. `never`: none. With `two_node`, no host uses its watchdog, whatever
     /// this setting says.

@@ -151,7 +151,7 @@ impl Shell {
 
     pub(super) fn feed_watchdog(&mut self, until_ms: u64) {
         if self.watchdog.feed(until_ms) {
-            tracing::info!("this host is back in the cluster, so the watchdog will not reset it");
+            tracing::info!("this host has renewed its lease, so the watchdog will not reset it");
             reset_reason::remove(&self.settings.state_dir);
         }
     }

@@ -94,7 +94,7 @@ pub(super) enum Stage {
 /// The timer for the victim's watchdog. It runs in every stage of the attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watchdog {
-    NotArmed,
+    NotRunning,
     /// The watchdog must have reset the victim by this time.
     ResetsAt(Moment),
     /// The timer has expired, and the attempt only waits for its agent to exit.
@@ -105,7 +105,7 @@ impl Watchdog {
     pub(super) fn due(self) -> Option<Moment> {
         match self {
             Self::ResetsAt(at) => Some(at),
-            Self::NotArmed | Self::HasReset => None,
+            Self::NotRunning | Self::HasReset => None,
         }
     }
 }

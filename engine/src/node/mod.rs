@@ -148,7 +148,7 @@ impl Node {
                     News::Vote { id, result } => replica.witness_answered(step, *id, result.clone()),
                     _ => {}
                 }
-                tasks.witness.receive(replica, step, news);
+                tasks.witness.receive(replica, step, &mut tasks.lease, news);
             }
             Event::ConfigFile { version, text } => match tasks.file.read(replica, version, text) {
                 Ok(config) => replica.set_own_file(config),
@@ -205,7 +205,7 @@ impl Node {
         }
 
         // A drained host closes its witnesses before it leaves, and a host writes its heartbeat before it gets work.
-        tasks.witness.advance(replica, step, tasks.hand_over.answer());
+        tasks.witness.advance(replica, step, &tasks.lease, tasks.hand_over.answer());
 
         // Shutdown and departure. The watchdog comes first, because this host must not leave while it is armed.
         tasks.lease.arm_or_disarm_watchdog(replica, step);
@@ -227,7 +227,7 @@ impl Node {
             tasks.ring_stop.tell_that_ring_runs(replica, step);
             heartbeat::report_wall_clock(replica, step);
             replica.probe_store(step);
-            tasks.lease.review_ride_out(replica, step);
+            tasks.lease.review_arming(replica, step);
             tasks.health.compare(replica, step);
             tasks.witness.maintain(replica, step);
             tasks.hypervisor.restart_if_due(replica, step);

@@ -98,6 +98,9 @@ impl Node {
         };
         let reset = match self.tasks.lease.reset_in(now) {
             Some(left) => Some(format!("its watchdog resets it within {left} unless it rejoins")),
+            None if self.tasks.lease.is_renewed_by_witness(now) => {
+                Some("it renews its lease on the witness, so its watchdog does not reset it".to_owned())
+            }
             None if self.unacknowledged_for(now).is_none() && self.replica.own_record().is_some_and(is_inherited) => {
                 Some(
                     "belayd has restarted and cannot feed its watchdog, which resets it unless it rejoins at once"

@@ -31,8 +31,8 @@ pub(crate) enum HandOverObstacle<'a> {
 }
 
 impl State {
-    /// Whether only a hand-over or an administrator can release this victim's services: fencing has failed, no watchdog
-    /// will reset the host, and it still reaches the storage.
+    /// Whether only a hand-over or an administrator can release this victim's services: fencing has failed, the host has
+    /// no watchdog to rely on, and it still reaches the storage.
     pub(crate) fn needs_hand_over(&self, node: NodeId, victim: &Victim) -> bool {
         let Overview { context, membership, .. } = self.overview();
         // With `two_node` the victim has quorum too, and would ask this side to stop.

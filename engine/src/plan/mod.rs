@@ -48,6 +48,7 @@ mod place;
 mod rearm;
 mod reboots;
 mod request_timeouts;
+mod revocations;
 pub(crate) mod scope;
 mod shutdown;
 mod starts;
@@ -93,6 +94,7 @@ const PLANS: &[Plan] = &[
     hand_over::DOUBT,
     lock_managers::DOUBT,
     fencing::PLAN,
+    revocations::PLAN,
     switch_on::PLAN,
     unfencing::PLAN,
     copies::PLAN,

@@ -94,6 +94,13 @@ pub enum EventDetail {
         /// Who declared it off.
         claim: Vetoed,
     },
+    /// The members revoke a victim's lease on the witnesses.
+    LeaseRevoked {
+        /// The host.
+        host: String,
+        /// For how long the revocation must stand.
+        within: Span,
+    },
     /// The members ask a host to hand its services over.
     HandOverRequested {
         /// The host.
@@ -142,6 +149,7 @@ belay_proto::since! {
             StopWithdrawn { host, error }, WitnessCreated { path }, WitnessRetired { path }, Heartbeat { host, pulse },
             ProofVetoed { host, claim }, HandOverRequested { host }, HandedOver { host, took }, HandOverDoubted { host };
         V0_5: NfsLocksKept { host, doubt }, Routine(event);
+        V0_6: LeaseRevoked { host, within };
     }
     enum NfsDoubt { V0_5: MayHaveBooted, MayStillWrite; }
     enum Vetoed { V0_4: Method(name), Watchdog, Administrator(user); }

@@ -85,6 +85,10 @@ fn describe(context: &Context, detail: &EventDetail) -> String {
             };
             format!("{host} still writes to the storage, although {although}")
         }
+        EventDetail::LeaseRevoked { host, within } => format!(
+            "the lease of {host} is revoked on the witness, so its watchdog resets it within {} unless it rejoins",
+            within.rounded_up()
+        ),
         EventDetail::HandOverRequested { host } => {
             format!("{host} cannot be fenced, so it is asked through the storage to stop its services")
         }

@@ -130,9 +130,7 @@ impl State {
                 self.fencing.note_sign(&mut self.context, &self.membership, entry.from, *victim, *attempt, sign);
             }
             EntryPayload::Watchdog { asked, timeout } => watchdog::note_armed(self, entry.from, *asked, *timeout),
-            EntryPayload::WatchdogOutdated { asked } => {
-                watchdog::note_outdated(&self.context, &mut self.membership, entry.from, *asked)
-            }
+            EntryPayload::WatchdogOutdated { asked } => watchdog::note_outdated(self, entry.from, *asked),
             EntryPayload::WasReset { reason } => watchdog::note_reset(&mut self.context, entry.from, reason),
             EntryPayload::Leave { how } => self.apply_leave(entry.from, *how),
             EntryPayload::RingRuns => self.membership.ring_runs(&mut self.context, entry.from, self.term),

@@ -116,7 +116,7 @@ impl State {
                 self.avert_fencing(member.node, event);
                 let armed = self.membership.get(member.node).is_some_and(|record| record.watchdog.wanted);
                 if armed && self.context.has(ReplayRule::LeftOutHostsAreAskedForWatchdog) {
-                    self.membership.ask_for_watchdog(&self.context, member.node, false);
+                    self.ask_for_watchdog(member.node, false);
                 }
             }
             None => {}

@@ -251,13 +251,15 @@ impl WhatIf {
         Played { steps: self.events.drain(..).map(step).collect(), verdict, quorate: self.quorate, resets }
     }
 
-    /// Lets the armed watchdogs fire, which no host can feed without a majority. Returns their hosts.
+    /// Lets the armed watchdogs fire of the hosts that need a majority to feed them, and returns these hosts. The witness
+    /// is assumed to work.
     fn reset_hosts(&mut self) -> BTreeSet<NodeId> {
         // A watchdog that the simulation itself has asked for is assumed to be armed, which is the worse case here.
         let is_armed =
             |it: &NodeRecord| it.watchdog.wanted && (it.watchdog.timeout.is_some() || it.watchdog.asked > self.began);
+        let fires = |it: &NodeRecord| is_armed(it) && !it.watchdog.reads_witness();
         let remaining = self.online.difference(&self.were_reset).copied();
-        let hosts: BTreeSet<NodeId> = remaining.filter(|host| self.state.node(*host).is_some_and(is_armed)).collect();
+        let hosts: BTreeSet<NodeId> = remaining.filter(|host| self.state.node(*host).is_some_and(fires)).collect();
         for host in &hosts {
             self.world.lose(*host);
             self.world.boot(*host);

@@ -15,6 +15,7 @@ mod resource_groups;
 mod vms;
 
 pub use crate::state::fencing::checks::FenceChecks;
+pub use crate::state::fencing::revocation::RevocationStage;
 pub use addresses::FencedHost;
 pub(crate) use assign::{inventory_wanted, work_of};
 pub use corosync::CorosyncWork;
@@ -112,7 +113,8 @@ pub struct FenceWork {
     /// The delay before the host is powered off, which lets it win a two-node fence race. It does not apply if a device
     /// reports that the host is already off.
     pub head_start: Option<Span>,
-    /// How long after the beginning of the attempt the host's own watchdog has certainly reset it.
+    /// How long after the beginning of the attempt the host's own watchdog has certainly reset it, unless its lease must be
+    /// revoked first ([`FenceChecks::revocation`]).
     pub watchdog: Option<Span>,
     /// The host's fence methods, in order.
     pub methods: Vec<Method>,

@@ -50,8 +50,9 @@ Urgent {
          host sooner. Get both daemons running again, or suspend fencing with `belay disarm`."
     NoQuorum "no-quorum" "A host has no quorum" ["belay doctor"]
         "The hosts that this host can reach have no majority of the votes, so it [does not start, restart or move \
-         VMs](guide/how-belay-works.md#quorum). If its [watchdog](how-to/watchdog.md) is armed, it resets itself, which kills its VMs. \
-         Otherwise they keep running, unless other hosts have quorum and fence it.\n\n\
+         VMs](guide/how-belay-works.md#quorum). If its [watchdog](how-to/watchdog.md) is armed and it cannot read the witness, \
+         it resets itself, which kills its VMs. Otherwise they keep running, unless other hosts have quorum and \
+         fence it.\n\n\
          Start the missing hosts, or repair the network between them. This name appears only in \
          [notifications](guide/monitoring.md#notifications). `belay status` reports the loss of quorum in its first line, and in the JSON \
          field `quorate`."

@@ -143,7 +143,7 @@ V0_3 {
         SwitchOnFailed "switch-on-failed" Warning "An attempt to power a fenced host on failed."
         HostStaysOff "host-stays-off" Warning "Belay does not power a fenced host on again. The text says why."
         PartlySwitchedOn "partly-switched-on" Warning "A host has rejoined before all its power supplies were switched on again."
-        WatchdogArmed "watchdog-armed" Info "A host has armed its watchdog, and will reset itself if it is cut off from the majority."
+        WatchdogArmed "watchdog-armed" Info "A host has armed its watchdog, and will reset itself if it loses its lease."
         ResetByWatchdog "reset-by-watchdog" Warning "A host reports after its boot that its watchdog had reset it. The text says why."
         Unfencing "unfencing" Info "A host has begun to unfence itself, which restores its access to the storage."
         Unfenced "unfenced" Notice "A host has unfenced itself, and has access to its storage."
@@ -330,6 +330,12 @@ V0_5 {
     Fence {
         NfsLocksKept "nfs-locks-kept" Notice
             "Belay cannot safely release the NFS locks of a fenced host this time, so its VMs wait for the server's lease."
+    }
+}
+V0_6 {
+    Fence {
+        LeaseRevoked "lease-revoked" Notice
+            "The members tell a lost host through the witness that it must stop feeding its watchdog."
     }
 }
 }

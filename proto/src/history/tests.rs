@@ -13,7 +13,8 @@ const NAMES: &str = "
     host-emptied-for-fencing host-empty host-excluded host-fenced host-gives-up host-healthy host-is-silent
     host-joined host-leaves host-left host-left-out host-lost host-may-be-back host-stays host-stays-off
     host-still-writes host-trusted host-unhealthy hosts-power-off hypervisor-answers hypervisor-restarts
-    hypervisor-silent job-aborted killed left-with-locks links-down links-up lock-manager-waits lock-not-removed
+    hypervisor-silent job-aborted killed lease-revoked
+    left-with-locks links-down links-up lock-manager-waits lock-not-removed
     lock-removed locked lost-host-is-on lost-host-removed lost-in-migration makes-room may-be-cut-off migrated
     migrating migration-cancelled migration-failed migration-postponed migration-switched missing mode-changed
     moved-away name-changed nfs-locks-kept no-fence-method no-host-could-start nothing-to-stop

@@ -5,10 +5,10 @@
 
 use crate::{BootId, Index, NodeId, Term};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many requests fit into one heartbeat.
-pub const REQUESTS_MAX: usize = 12;
+pub const REQUESTS_MAX: usize = 10;
 
 /// The hash by which these messages name a boot.
 #[must_use]
@@ -66,6 +66,10 @@ pub struct Message {
     /// The service takes this from [`Setup::last_request`](super::service::Setup::last_request).
     #[serde(default)]
     pub last_request: Option<Term>,
+    /// The slots of the hosts whose leases it revokes. The service takes this from
+    /// [`Order::Revoke`](super::service::Order::Revoke).
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked: BTreeSet<u16>,
 }
 
 crate::since! {

@@ -8,7 +8,7 @@ pub mod hand_over;
 pub mod service;
 pub mod vote;
 
-use crate::{Index, NodeId, Timestamp};
+use crate::{Index, NodeId, Span, Timestamp};
 pub use bytes::{Key, NotHex, WitnessId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +54,19 @@ pub struct Reading {
     pub wrote_after: Option<Timestamp>,
     /// The last entry that the member had applied. The ring may deliver a report late or twice, and this orders them.
     pub as_of: Index,
+}
+
+/// For how long one member's heartbeat has revoked the lease of a lost host, without an interruption.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stood {
+    /// The lost host.
+    pub host: NodeId,
+    /// The entry that decided the revocation.
+    pub asked: Index,
+    /// The witness with the heartbeat.
+    pub witness: WitnessId,
+    /// The time from the acknowledgement of the first write to the beginning of the last one.
+    pub time: Span,
 }
 
 /// Why a host cannot use a witness.
@@ -122,6 +135,8 @@ pub enum Report {
         /// The answer.
         answer: hand_over::Answer,
     },
+    /// Its revocation of a lease has stood for so long that the host must have reset itself.
+    Revoked(Stood),
 }
 
 /// A witness in the status.
@@ -148,9 +163,11 @@ crate::since! {
     struct Witness { V0_4: id, path, mount; }
     enum Pulse { V0_4: Writes, Silent, Unchecked; }
     struct Reading { V0_4: pulse, wrote_after, as_of; }
+    struct Stood { V0_6: host, asked, witness, time; }
     enum Fault { V0_4: NoService, NotMounted, Missing, Damaged, Hangs, Fails(error); }
     struct Access { V0_4: fault, is_shared, misses; }
     enum Report {
         V0_4: Created(witness), Retired(id), Key(key), Access(access), Read(readings), Answered { host, answer };
+        V0_6: Revoked(stood);
     }
 }

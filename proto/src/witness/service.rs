@@ -8,7 +8,7 @@ use super::vote::{Call, Place, Records};
 use super::{Fault, Key, Slots, Witness, WitnessId};
 use crate::{NodeId, Span, Term};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The service's socket, in the directory of the control socket.
 pub const SOCKET: &str = "witness.sock";
@@ -57,7 +57,7 @@ pub enum Pace {
 }
 
 impl Pace {
-    /// The interval of reads while the cluster waits for proof that a host is off.
+    /// The interval of reads while the cluster waits for proof that a host is off, or this host's lease depends on them.
     pub const URGENT: Span = Span(100);
 
     /// The pause between two reads.
@@ -82,6 +82,9 @@ pub enum Order {
     Read(Pace),
     /// Put this into the heartbeats, for as long as the connection lasts.
     Say(Message),
+    /// Put these revocations into the heartbeats instead of the former ones, for as long as the connection lasts. While
+    /// the pace is urgent, answer each write that has any with [`News::Wrote`].
+    Revoke(Revoked),
     /// Access the ballots and claims, after all earlier orders of this kind, and answer with [`News::Vote`].
     Vote {
         /// The answer repeats it.
@@ -103,6 +106,28 @@ pub enum Order {
     },
     /// Delete the file of this witness, which the cluster does not use.
     Delete(Witness),
+}
+
+/// The hosts whose leases a member revokes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revoked {
+    /// The number of this order, which grows throughout the boot.
+    pub order: u64,
+    /// The hosts' slots.
+    pub slots: BTreeSet<u16>,
+}
+
+/// A write of a heartbeat with revocations, which the storage has acknowledged. The times are as in a [`Scan`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Written {
+    /// The witness.
+    pub witness: WitnessId,
+    /// See [`Revoked::order`].
+    pub order: u64,
+    /// When the write began.
+    pub began_ms: u64,
+    /// When it returned.
+    pub ended_ms: u64,
 }
 
 /// One heartbeat.
@@ -127,6 +152,12 @@ pub struct Scan {
     pub beats: BTreeMap<NodeId, Option<Beat>>,
     /// What these heartbeats say, if anything.
     pub messages: BTreeMap<NodeId, Message>,
+    /// A hash of each invalid record.
+    #[serde(default)]
+    pub invalid: BTreeMap<NodeId, u64>,
+    /// Whether the read has bypassed this host's cache.
+    #[serde(default)]
+    pub is_direct: bool,
 }
 
 /// A message for the engine.
@@ -137,6 +168,8 @@ pub enum News {
     Connected(bool),
     /// A read has returned.
     Scan(Scan),
+    /// See [`Order::Revoke`].
+    Wrote(Written),
     /// Opening or reading a witness has failed.
     ReadFailed(WitnessId, Fault),
     /// Opening or writing a witness has failed.

@@ -69,7 +69,8 @@ pub(super) fn serve(service: &Service, orders: &Receiver<Order>) {
                 }
                 _ => {}
             },
-            Order::Use(_) | Order::Read(_) | Order::Say(_) | Order::Vote { .. } | Order::MakeKey => {}
+            Order::Use(_) | Order::Read(_) | Order::Say(_) | Order::Revoke(_) | Order::Vote { .. } | Order::MakeKey => {
+            }
         }
     }
 }

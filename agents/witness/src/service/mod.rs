@@ -10,7 +10,7 @@ mod votes;
 mod workers;
 
 use belay_proto::witness::hand_over::Message;
-use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, SAVED, SOCKET, Setup, WRITES};
+use belay_proto::witness::service::{LINE_BYTES, News, Order, Pace, Revoked, SAVED, SOCKET, Setup, WRITES};
 use belay_proto::witness::{Fault, Key};
 use belay_system::file::{Access, replace};
 use belay_system::{describe, lock, random_bytes};
@@ -115,6 +115,7 @@ fn serve(
                 }
                 Order::Read(pace) => service.change(|wanted| wanted.pace = pace),
                 Order::Say(message) => service.change(|wanted| wanted.message = message),
+                Order::Revoke(revoked) => service.change(|wanted| wanted.revoked = revoked),
                 Order::Vote { id, place, call } => {
                     if vote.try_send((id, place, call)).is_err() {
                         service.tell(News::Vote { id, result: Err(Fault::Hangs) });
@@ -127,7 +128,9 @@ fn serve(
         let _ = stream.shutdown(std::net::Shutdown::Both);
         *lock(&service.daemon) = None;
         // Without its daemon this host could not start the services that it has asked another host to stop.
-        service.change(|wanted| (wanted.pace, wanted.message) = (Pace::Never, Message::default()));
+        service.change(|wanted| {
+            (wanted.pace, wanted.message, wanted.revoked) = (Pace::Never, Message::default(), Revoked::default());
+        });
     }
 }
 

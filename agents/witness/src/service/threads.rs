@@ -1,7 +1,7 @@
 //! What the threads of the service share.
 
 use belay_proto::witness::hand_over::Message;
-use belay_proto::witness::service::{News, Pace, Setup};
+use belay_proto::witness::service::{News, Pace, Revoked, Setup};
 use belay_system::lock;
 use std::io::{self, Write};
 use std::os::unix::net::UnixStream;
@@ -20,6 +20,7 @@ pub(super) struct Wanted {
     pub(super) pace: Pace,
     /// What the heartbeats say. A change is written at once.
     pub(super) message: Message,
+    pub(super) revoked: Revoked,
 }
 
 /// What all threads share.

@@ -4,13 +4,12 @@ use super::threads::{Service, Wanted, log, spawn};
 use crate::file::{WitnessFile, fault_of};
 use crate::layout::{self, Slot};
 use crate::storage::check_mount;
-use belay_proto::Span;
 use belay_proto::witness::hand_over::Message;
-use belay_proto::witness::service::{Beat, News, Scan, Setup};
+use belay_proto::witness::service::{Beat, News, Pace, Scan, Setup, Written};
 use belay_proto::witness::{Fault, SLOTS, Witness};
+use belay_proto::{Span, hash};
 use belay_system::boot_time_ms;
 use belay_system::lock;
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -121,17 +120,24 @@ impl Worker {
     fn write(&self, file: &WitnessFile, service: &Service, setup: &Setup) -> io::Result<()> {
         let slot = setup.slots.get(&setup.me).filter(|slot| **slot < SLOTS);
         let slot = *slot.ok_or_else(|| io::Error::other("the witness has no slot for this host"))?;
+        let (witness, began_ms) = (self.witness.id, boot_time_ms());
         // The time since the boot keeps growing when this service is restarted.
-        let beat = Beat { boot: belay_proto::hash::of(service.boot.as_bytes()), counter: boot_time_ms() };
-        let message = Message { last_request: setup.last_request, ..lock(&service.wanted).message.clone() };
-        file.write(slot, &layout::heartbeat(&setup.key, self.witness.id, slot, setup.me, beat, &message))
+        let beat = Beat { boot: hash::of(service.boot.as_bytes()), counter: began_ms };
+        let Wanted { message, revoked, pace, .. } = lock(&service.wanted).clone();
+        let message = Message { last_request: setup.last_request, revoked: revoked.slots, ..message };
+        file.write(slot, &layout::heartbeat(&setup.key, witness, slot, setup.me, beat, &message))?;
+        if pace == Pace::Urgent && !message.revoked.is_empty() {
+            service.tell(News::Wrote(Written { witness, order: revoked.order, began_ms, ended_ms: boot_time_ms() }));
+        }
+        Ok(())
     }
 
     fn read(&self, file: &WitnessFile, setup: &Setup) -> io::Result<Scan> {
         let (id, began_ms) = (self.witness.id, boot_time_ms());
         let bytes = file.read(setup.slots.values().max().map_or(0, |last| last.saturating_add(1).min(SLOTS)))?;
         let ended_ms = boot_time_ms();
-        let mut scan = Scan { witness: id, began_ms, ended_ms, beats: BTreeMap::new(), messages: BTreeMap::new() };
+        let (beats, messages, invalid) = Default::default();
+        let mut scan = Scan { witness: id, began_ms, ended_ms, beats, messages, invalid, is_direct: file.is_direct() };
         for (&host, &slot) in &setup.slots {
             match layout::read_heartbeat(&setup.key, id, slot, &bytes) {
                 Slot::Beat(writer, beat, message) if writer == host => {
@@ -139,7 +145,9 @@ impl Worker {
                     scan.messages.extend((message != Message::default()).then_some((host, message)));
                 }
                 Slot::Empty => drop(scan.beats.insert(host, None)),
-                Slot::Beat(..) | Slot::Invalid => {}
+                Slot::Beat(..) | Slot::Invalid => {
+                    scan.invalid.extend(layout::record_of(&bytes, slot).map(|record| (host, hash::of(record))));
+                }
             }
         }
         Ok(scan)

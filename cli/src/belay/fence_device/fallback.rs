@@ -12,13 +12,13 @@ use std::path::Path;
 
 #[derive(Debug, Subcommand)]
 pub(in crate::belay) enum Fallback {
-    /// Use watchdog self-fencing: a host resets itself when it is cut off from the majority
+    /// Use watchdog self-fencing: a host resets itself when it is cut off from the cluster
     #[command(after_help = "\
 This takes effect with three or more hosts, or with a tie-breaker. A host that
-has no watchdog device loads a driver for one. If the cluster network fails for
-longer than ride_out, all hosts reset themselves, which kills all VMs. With one
-corosync link, the command sets ride_out to 5 minutes, so that the switch can
-reboot.
+has no watchdog device loads a driver for one. If the cluster network and the
+witness both fail for longer than ride_out, all hosts reset themselves, which
+kills all VMs. With one corosync link, ride_out is 5 minutes, so that the switch
+can reboot.
 
 Example:
   belay fence-device fallback watchdog")]

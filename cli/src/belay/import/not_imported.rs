@@ -54,7 +54,7 @@ fn consequence(setting: &str) -> &'static str {
         "maintenance" | "maintenance-mode" => "Belay starts and recovers VMs and services all the same",
         "standby" => "Belay uses this host until you run belay standby",
         "no-quorum-policy" => {
-            "without quorum, Belay starts nothing and stops nothing, but a host with an armed watchdog resets itself"
+            "without quorum, Belay starts nothing and stops nothing, but a host with an armed watchdog may reset itself"
         }
         "default-resource-stickiness" => "VMs and services return to a better host, unless you write nofailback",
         _ => "Belay works without this setting",

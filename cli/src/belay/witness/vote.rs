@@ -76,7 +76,9 @@ pub(super) fn turn_on(socket: &Path, arms_watchdogs: bool, console: &mut Console
     if cluster.nodes.keys().any(|host| cluster.uses_watchdog(*host)) {
         let settings = &cluster.fence_daemon;
         let timeout = Span(settings.watchdog_timeout.0 + settings.ride_out.unwrap_or_default().0);
-        console.print(&format!("A host on the other side resets itself after {timeout}, if it has a watchdog.\n"))?;
+        console.print(&format!(
+            "A host on the other side resets itself {timeout} after its lease has ended, if it has a watchdog.\n"
+        ))?;
     } else {
         console.print("To survive a host that loses power with its BMC, repeat this command with --watchdog.\n")?;
     }

@@ -89,9 +89,9 @@ pub(crate) fn explanation(cluster: &Cluster) -> String {
     let timeout = timeout(cluster, has_tie_breaker).unwrap_or(cluster.fence_daemon.watchdog_timeout);
     let timeout = Span(timeout.0 + ride_out(cluster, has_tie_breaker).0);
     let risk = if cluster.has_two_links() {
-        "Keep corosync's two links on separate switches: if both fail for that long, all\nhosts reset themselves."
+        "Keep corosync's two links on separate switches: if both fail for that long, and\nthe storage too, all hosts reset themselves."
     } else {
-        "corosync has only one link here. If its switch is down for longer than that,\n\
+        "corosync has only one link here. If its switch takes the storage away for longer,\n\
          ALL hosts reset themselves with their VMs. A second link or a bond across two\n\
          switches prevents that, and so does belay disarm before planned work."
     };
@@ -102,8 +102,8 @@ pub(crate) fn explanation(cluster: &Cluster) -> String {
     };
     format!(
         "If a host loses power, so does its BMC. Nothing confirms that the host is off,\n\
-         and its VMs stay down. The watchdog covers that case: a host that is cut off from\n\
-         the majority resets itself after {timeout}, so the others can then start its VMs.\n{risk}\n\
+         and its VMs stay down. The watchdog covers that case: a host that has lost both the\n\
+         majority and the witness resets itself after {timeout}, so the others can start its VMs.\n{risk}\n\
          {later}Test the watchdog once on each model of server: belayd --test-watchdog\n"
     )
 }

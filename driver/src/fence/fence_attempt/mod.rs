@@ -18,12 +18,11 @@
 //! switching off another machine. So a method that cuts the power succeeds only if the victim also stops answering on
 //! its networks, and has left the corosync ring. The engine passes further restrictions in `FenceChecks`.
 //!
-//! If the victim has an armed watchdog, a timer runs from the beginning of the attempt, in parallel with the methods.
-//! When it expires, the victim must have self-fenced, so the attempt succeeds even if every method has failed.
-//!
-//! `rounds.rs` says when the attempt only reads the devices, and when it goes through the methods again.
+//! If the victim has an armed watchdog, the attempt also succeeds when that must have reset it, even if every method has
+//! failed (`watchdog.rs`). `rounds.rs` says when the attempt only reads the devices, and when it goes through the methods again.
 
 mod rounds;
+mod watchdog;
 
 use super::attempt::{Attempt, AttemptContext, AttemptEnd, AttemptTarget};
 use super::power_cycle;
@@ -94,8 +93,8 @@ pub(super) struct FenceAttempt {
     /// race.
     may_fence_at: Moment,
     watchdog: Watchdog,
-    /// The watchdog timer has expired, but corosync still lists the victim in the ring.
-    awaits_ring: bool,
+    /// Why the watchdog timer is running although it has expired.
+    extension: Option<watchdog::Extension>,
     rounds: rounds::Rounds,
     /// The methods are tried for the first time since the loss or, with `only_ask`, since this member began to poll.
     is_first_round: bool,
@@ -114,8 +113,8 @@ impl FenceAttempt {
             cancelled: false,
             outdated: false,
             may_fence_at: Moment::default(),
-            watchdog: Watchdog::NotArmed,
-            awaits_ring: false,
+            watchdog: Watchdog::NotRunning,
+            extension: None,
             rounds: rounds::Rounds::default(),
             seen_on: BTreeSet::new(),
             round: RoundProgress::default(),
@@ -211,23 +210,6 @@ impl FenceAttempt {
             return self.split_power_cycle(context, call);
         }
         self.fence(context, call)
-    }
-
-    /// Completes the attempt when the watchdog timer has expired. An agent that is still running is stopped first,
-    /// because two agents must never work on one victim at the same time.
-    fn watchdog_expired(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
-        // Corosync needs a few seconds to notice the reset, and the cluster rejects any proof about a host that is
-        // still in the ring. So extend the timer once; `update` cuts it short when the victim leaves the ring.
-        if self.work.checks.in_ring && !std::mem::replace(&mut self.awaits_ring, true) {
-            self.watchdog = Watchdog::ResetsAt(context.now + Duration::from(self.work.checks.silent_within));
-            return None;
-        }
-        self.watchdog = Watchdog::HasReset;
-        let Some(run) = self.run() else { return Some(AttemptEnd::Known(FenceOutcome::WatchdogFired)) };
-        if !self.cancelled {
-            context.stop(run);
-        }
-        None
     }
 
     fn only_switches_on(&self, device: &Device) -> bool {
@@ -504,10 +486,11 @@ impl Attempt for FenceAttempt {
     fn next(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
         self.rounds.began = context.now;
         self.may_fence_at = context.now + self.work.head_start.map_or(Duration::ZERO, Duration::from);
-        let within = self.work.watchdog.map(Duration::from);
-        let within = if mutant::is(Mutant::ResetTooEarly) { within.map(|within| within / 4) } else { within };
-        self.watchdog = within.map_or(Watchdog::NotArmed, |within| Watchdog::ResetsAt(context.now + within));
-        if self.work.methods.is_empty() && within.is_none() {
+        if self.is_reset_already() {
+            return self.watchdog_expired(context);
+        }
+        self.start_watchdog_timer(context.now);
+        if self.work.methods.is_empty() && self.work.watchdog.is_none() {
             let victim = &self.work.victim_name;
             let reason = format!(
                 "{victim} has no fence method: make sure that it is off and run 'belay ack-fence {victim}', \
@@ -549,7 +532,7 @@ impl Attempt for FenceAttempt {
         // The member that fences knows which devices it has switched itself. "On" from one power supply must not make
         // it switch on another one, which it has found off.
         self.work.checks.was_on |= self.work.only_ask && work.checks.was_on;
-        if self.awaits_ring && !work.checks.in_ring && self.watchdog.due().is_some() {
+        if self.ends_wait_for_watchdog(context.now, work.checks.revocation) {
             return self.watchdog_expired(context);
         }
         if only_read && !self.only_reads() && !matches!(self.stage, Some(Stage::WaitsForRing(_))) {
@@ -590,7 +573,10 @@ impl Attempt for FenceAttempt {
 
     fn resume(&mut self, context: &mut AttemptContext<'_>) -> Option<AttemptEnd> {
         if self.watchdog.due().is_some_and(|at| at <= context.now) {
-            return self.watchdog_expired(context);
+            let end = self.watchdog_expired(context);
+            // The stage may be due at the same moment.
+            let is_due = end.is_none() && self.due().is_some_and(|at| at <= context.now);
+            return if is_due { self.resume(context) } else { end };
         }
         match self.stage.take() {
             Some(Stage::Waits(call, _)) => self.fence(context, call),

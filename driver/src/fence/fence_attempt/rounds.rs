@@ -41,6 +41,13 @@ pub(super) struct Rounds {
     is_reset_near: bool,
 }
 
+impl Rounds {
+    /// The watchdog timer begins again, or has ended without a proof.
+    pub(super) fn forget_watchdog(&mut self) {
+        (self.awaits_watchdog, self.is_reset_near) = (false, false);
+    }
+}
+
 impl FenceAttempt {
     /// Whether no device may be switched at present.
     pub(super) fn only_reads(&self) -> bool {
@@ -98,6 +105,10 @@ impl FenceAttempt {
         if !self.only_reads() {
             if self.round.has_skipped {
                 return self.begin_round(context);
+            }
+            if let Some(why) = self.watchdog_failure() {
+                self.round.faults.push(MethodFault::Unusable { why: why.clone() });
+                self.round.reasons.push(why);
             }
             let reason: String = self.round.reasons.join("; ").chars().take(REASON_CHARS).collect();
             if self.watchdog.due().is_none() {

@@ -1,6 +1,7 @@
 //! Attempts that go through their methods more than once: during a grace period, and while they wait for a watchdog.
 
 use super::*;
+use belay_engine::work::RevocationStage;
 use belay_proto::Span;
 
 const BMC_AND_PDU: &[&[(&str, &str)]] = &[&[("fence_ipmilan", "off")], &[("fence_apc", "off")]];
@@ -64,4 +65,37 @@ fn devices_are_retried_while_a_watchdog_runs_and_only_read_while_the_victim_writ
     host.list_work(&[waiting(false)]);
     host.expect("fence_ipmilan off of node3 with quorum", succeeded());
     assert!(matches!(host.reported()[..], [(3, 1, FenceOutcome::Confirmed { .. })]));
+}
+
+fn with_lease(revocation: RevocationStage) -> FenceWork {
+    let mut work = FenceWork { watchdog: Some(Span::seconds(7)), ..work(3, 1, &[]) };
+    work.checks.only_reads = revocation == RevocationStage::Postponed;
+    (work.checks.revocation, work.checks.silent_within) = (revocation, Span::seconds(13));
+    work
+}
+
+#[test]
+fn only_a_complete_revocation_proves_the_reset_of_a_host_that_reads_the_witness() {
+    let mut host = Host::new();
+    for (stage, seconds) in [(RevocationStage::Postponed, 60), (RevocationStage::Ordered, 19)] {
+        host.list_work(&[with_lease(stage)]);
+        (0..seconds).for_each(|_| host.wait(Duration::from_secs(1)));
+        assert_eq!(host.reported(), []);
+    }
+    host.list_work(&[with_lease(RevocationStage::Complete)]);
+    assert_eq!(host.reported(), [(3, 1, FenceOutcome::WatchdogFired)]);
+
+    let mut later = Host::new();
+    later.list_work(&[with_lease(RevocationStage::Complete)]);
+    assert_eq!(later.reported(), [(3, 1, FenceOutcome::WatchdogFired)]);
+}
+
+#[test]
+fn an_attempt_fails_if_the_revocation_is_overdue() {
+    let mut host = Host::new();
+    host.list_work(&[with_lease(RevocationStage::Ordered)]);
+    (0..23).for_each(|_| host.wait(Duration::from_secs(1)));
+    assert!(
+        matches!(&host.reported()[0], (3, 1, FenceOutcome::Failed { reason, .. }) if reason.contains("revocation"))
+    );
 }

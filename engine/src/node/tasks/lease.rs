@@ -1,4 +1,5 @@
-//! The watchdog lease for self-fencing: this host feeds its watchdog only while a majority acknowledges its heartbeats.
+//! The lease for self-fencing: this host feeds its watchdog only while a majority acknowledges its heartbeats, or while
+//! it finds no revocation on the witnesses (`witness/renewals.rs`).
 //!
 //! ```text
 //!   this host:  alive at 10.0 ─┐                      ┌─► a majority has echoed 10.0: feed until 10.0 + 1.5 s
@@ -18,8 +19,8 @@
 //! A member resumes echoing a host only when that host's return is committed. Otherwise the return could still be lost,
 //! and an attempt to fence the host would continue while it feeds its watchdog.
 //!
-//! A host arms its watchdog only while it holds a lease. If the hosts are too slow to obtain one, for example after a
-//! power failure, their watchdogs would otherwise reset all of them again and again.
+//! A host arms its watchdog only while it holds a lease from a majority. If the hosts are too slow to obtain one, for
+//! example after a power failure, their watchdogs would otherwise reset all of them again and again.
 //!
 //! # The ride-out time
 //!
@@ -29,21 +30,33 @@
 //!
 //! * R is the reported time less W, and never the configured time, which the others may not know. A change of the setting
 //!   goes through the handshake for an outdated timeout.
-//! * R counts from an echoed timestamp. A daemon that starts during an outage has none, and does not feed.
+//! * R counts from an echoed timestamp, or from a read of the witnesses.
+//!
+//! A daemon that starts during an outage does not feed. It has no echoed timestamp, and its store may lack the arming
+//! that names its witnesses.
 
 use crate::mutant::{self, Mutant};
 use crate::node::{Action, Now, Replica, Step};
+use crate::state::fencing::revocation::LeaseSources;
 use crate::state::fencing::watchdog::FED_WITHIN;
 use belay_proto::entry::EntryPayload;
 use belay_proto::history::Severity;
 use belay_proto::ring::{LifeSign, RingMessage};
 use belay_proto::{Index, NodeId, Span, Term};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The interval between `Alive` messages, while any member uses its watchdog.
 const SIGN_MS: u64 = 500;
 /// Every change of the membership interrupts the lease for a few seconds, which is not worth a warning.
 const WARN_AFTER: Span = Span::seconds(10);
+
+/// What this host's log says once in each outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Warning {
+    ReadsWitness,
+    Revoked,
+    RidesOut,
+}
 
 /// This host's lease, and the timestamps that it echoes for the others.
 #[derive(Debug, Default)]
@@ -57,20 +70,72 @@ pub(crate) struct Lease {
     repeated: BTreeMap<NodeId, u64>,
     /// The newest timestamp of this host that a majority has echoed. The lease runs from then.
     proven_ms: u64,
+    /// When the last reads of the witnesses began that have renewed the lease.
+    read_ms: u64,
     /// The index of the last request to arm or disarm the watchdog that was passed on to the daemon.
     passed_on: Option<Index>,
     /// W, once the daemon has armed the device for that request.
     device: Option<Span>,
     /// R, as the others know it for that request.
     ride_out: Span,
-    /// Whether the present ride-out is in the log of this host.
-    has_warned: bool,
+    /// Where that request lets this host renew its lease without a majority.
+    sources: Option<LeaseSources>,
+    warned: BTreeSet<Warning>,
 }
 
 impl Lease {
-    /// Whether this host may feed its watchdog now.
+    /// Whether this host holds a lease from a majority.
     fn is_proven(&self, now: Now) -> bool {
         self.proven_ms > now.mono_ms.saturating_sub(FED_WITHIN.0)
+    }
+
+    /// Whether it holds one from the witnesses.
+    pub(crate) fn is_renewed_by_witness(&self, now: Now) -> bool {
+        self.read_ms > now.mono_ms.saturating_sub(FED_WITHIN.0)
+    }
+
+    fn is_held(&self, now: Now) -> bool {
+        self.is_proven(now) || self.is_renewed_by_witness(now)
+    }
+
+    fn renewed_ms(&self) -> u64 {
+        self.proven_ms.max(self.read_ms)
+    }
+
+    pub(super) fn echoed_ms(&self) -> u64 {
+        self.proven_ms
+    }
+
+    /// `None` also while the device is not armed, because there is nothing to feed then.
+    pub(super) fn sources(&self) -> Option<&LeaseSources> {
+        self.device.and(self.sources.as_ref())
+    }
+
+    /// Whether only the witnesses can renew the lease at present.
+    pub(super) fn depends_on_witness(&self, now: Now) -> bool {
+        self.sources().is_some() && !self.is_proven(now)
+    }
+
+    /// All witnesses have been read since `read_ms`, without a revocation. The watchdog is fed no more often than with a
+    /// majority, because that is slow with some devices.
+    pub(super) fn renew_by_witness(&mut self, step: &mut Step, read_ms: u64) {
+        if self.is_proven(step.now) || read_ms < self.renewed_ms().saturating_add(SIGN_MS) {
+            return;
+        }
+        self.read_ms = read_ms;
+        step.push(Action::FeedWatchdog { until_ms: self.feeds_until_ms() });
+        if self.age(step.now) > Some(WARN_AFTER) && self.warned.insert(Warning::ReadsWitness) {
+            let text = "no majority acknowledges this host. Its VMs keep running for as long as it can read the witness, \
+                        unless a majority revokes its lease there";
+            step.log(Severity::Warning, text);
+        }
+    }
+
+    pub(super) fn note_revocation(&mut self, replica: &Replica, step: &mut Step, by: NodeId) {
+        if self.age(step.now) > Some(FED_WITHIN) && self.warned.insert(Warning::Revoked) {
+            let by = replica.state().node_name(by);
+            step.log(Severity::Warning, format!("{by} has revoked the lease of this host on the witness"));
+        }
     }
 
     /// How old the newest echoed timestamp is, if there is any.
@@ -79,7 +144,7 @@ impl Lease {
     }
 
     fn feeds_until_ms(&self) -> u64 {
-        self.proven_ms.saturating_add(FED_WITHIN.0).saturating_add(self.ride_out.0)
+        self.renewed_ms().saturating_add(FED_WITHIN.0).saturating_add(self.ride_out.0)
     }
 
     /// Whether this host may still feed its watchdog, under its lease or in the ride-out time after it.
@@ -90,7 +155,7 @@ impl Lease {
     /// The time until the watchdog resets this host at the latest, while it has no lease.
     pub(crate) fn reset_in(&self, now: Now) -> Option<Span> {
         let reset_ms = self.feeds_until_ms().saturating_add(self.device?.0);
-        let is_due = self.age(now).is_some() && !self.is_proven(now) && reset_ms > now.mono_ms;
+        let is_due = self.age(now).is_some() && !self.is_held(now) && reset_ms > now.mono_ms;
         is_due.then(|| Span(reset_ms - now.mono_ms).rounded_up())
     }
 
@@ -100,16 +165,16 @@ impl Lease {
         if mutant::is(Mutant::RideOutNeedsNoEcho) && self.proven_ms == 0 && has_watchdog(replica) {
             (self.proven_ms, self.ride_out) = (now.mono_ms, configured_ride_out(replica));
         }
-        if self.is_proven(now) && std::mem::take(&mut self.has_warned) {
+        if self.is_proven(now) && !std::mem::take(&mut self.warned).is_empty() {
             step.log(Severity::Notice, "a majority acknowledges this host again, so its watchdog will not reset it");
         }
-        if now.mono_ms < self.due_ms || self.is_proven(now) || !self.may_feed(now) {
+        if now.mono_ms < self.due_ms || self.is_held(now) || !self.may_feed(now) {
             return;
         }
         step.push(Action::FeedWatchdog { until_ms: self.feeds_until_ms() });
         if let Some(left) = self.reset_in(now)
-            && self.age(now) > Some(WARN_AFTER)
-            && !std::mem::replace(&mut self.has_warned, true)
+            && now.ms_since(self.renewed_ms()) > WARN_AFTER.0
+            && self.warned.insert(Warning::RidesOut)
         {
             let text = format!(
                 "no majority acknowledges this host. Its VMs keep running, but its watchdog resets it within {left} \
@@ -130,11 +195,11 @@ impl Lease {
         watchdog.timeout.is_none().then_some(EntryPayload::Watchdog { asked, timeout })
     }
 
-    /// Asks for a new handshake if the others know another ride-out time than the configured one.
-    pub(crate) fn review_ride_out(&self, replica: &Replica, step: &mut Step) {
+    /// Asks for a new handshake if the ride-out time or the witnesses have changed since the last one.
+    pub(crate) fn review_arming(&self, replica: &Replica, step: &mut Step) {
         if let Some((asked, reported)) = self.reported_ride_out(replica)
-            && reported != configured_ride_out(replica)
             && replica.term_is_open()
+            && (reported != configured_ride_out(replica) || self.sources != replica.state().lease_sources(replica.me()))
             && !mutant::is(Mutant::ConfiguredRideOutCounts)
         {
             replica.send(step, EntryPayload::WatchdogOutdated { asked });
@@ -168,6 +233,7 @@ impl Lease {
             return;
         }
         (self.passed_on, self.device, self.ride_out) = (Some(asked), None, Span::ZERO);
+        self.sources.clone_from(&record.watchdog.sources);
         if let Some(resets_within) = record.watchdog.timeout {
             return step.push(Action::KeepWatchdog { asked, resets_within });
         }

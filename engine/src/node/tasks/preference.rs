@@ -14,7 +14,8 @@
 //!
 //! A half without *carrier* probably has no network at all, because its cable is out or the only switch is rebooting. VMs
 //! would be unreachable there. So it does not claim while the other half writes, which either wins or has no network either.
-//! That wait ends with the ride-out time if a watchdog is armed, and otherwise after [`CARRIER_AWAITED`].
+//! With an armed watchdog, that wait ends when this host may no longer feed it, or after [`CARRIER_AWAITED_WITH_LEASE`].
+//! Otherwise it ends after [`CARRIER_AWAITED`].
 //!
 //! Safety never depends on these choices, so they need no feature gate.
 
@@ -32,6 +33,8 @@ const NOT_PREFERRED_MS: u64 = 1000;
 const DEAD_UPLINK_MS: u64 = 2000;
 /// A managed switch has rebooted after this time. A longer `ride_out` replaces it.
 const CARRIER_AWAITED: Span = Span::seconds(300);
+/// The loser of the tie would be reset with its guests, so wait for the longest outage that `ride_out` can cover.
+const CARRIER_AWAITED_WITH_LEASE: Span = Span::seconds(1800);
 /// A switch that boots can show a link for a moment, long before it forwards anything.
 const CARRIER_STEADY_AFTER_MS: u64 = 60_000;
 
@@ -102,7 +105,7 @@ impl NodeTasks {
     pub(crate) fn awaits_carrier(&self, replica: &Replica, half: &Half, now: Now) -> bool {
         let Some(tied_ms) = self.preference.tied_ms else { return false };
         let has_time = if replica.members().iter().any(|id| may_be_reset(replica, *id)) {
-            self.lease.may_feed(now)
+            self.lease.may_feed(now) && now.ms_since(tied_ms) < CARRIER_AWAITED_WITH_LEASE.0
         } else {
             let ride_out = replica.state().config().and_then(|config| config.fence_daemon.ride_out);
             now.ms_since(tied_ms) < CARRIER_AWAITED.max(ride_out.unwrap_or_default()).0

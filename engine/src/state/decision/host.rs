@@ -35,6 +35,8 @@ pub(crate) enum HostOrder {
     Fence { by: NodeId, head_start: Option<Span> },
     /// It has neither a fence method nor a watchdog.
     CannotFence,
+    /// Revoke its lease on the witnesses, or withdraw that revocation.
+    RevokeLease { is_wanted: bool },
     /// Ask it to hand its services over, or withdraw that request.
     HandOver { is_wanted: bool },
     /// Treat it as lost again, because its hand-over does not cover what is now waiting for it.
@@ -153,6 +155,7 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
             }
         }
         HostOrder::CannotFence => fencing.lacks_methods(context, node, cause),
+        HostOrder::RevokeLease { is_wanted } => state.revoke_lease(node, is_wanted, cause),
         HostOrder::HandOver { is_wanted } => state.ask_for_hand_over(node, is_wanted, cause),
         HostOrder::DoubtHandOver => state.doubt_hand_over(node),
         HostOrder::WaitForDevice => fencing.drop_attempt(node),
@@ -183,6 +186,6 @@ pub(super) fn apply(state: &mut State, node: NodeId, order: HostOrder, cause: Op
                 requests.answer(context, &id, code, reason, None);
             }
         }
-        HostOrder::Watchdog { armed } => membership.ask_for_watchdog(context, node, armed),
+        HostOrder::Watchdog { armed } => state.ask_for_watchdog(node, armed),
     }
 }

@@ -2,6 +2,7 @@
 //! flawed, or if the host still responds afterwards.
 
 use super::methods::Purpose;
+use super::revocation::RevocationStage;
 use crate::state::State;
 use belay_config::Validated;
 use belay_config::model::{Cluster, Method};
@@ -43,6 +44,8 @@ pub struct FenceChecks {
     pub addresses: Vec<String>,
     /// Whether corosync on the host is in the ring. This changes during an attempt.
     pub in_ring: bool,
+    /// Whether the victim can still renew its lease on a witness. This changes during an attempt.
+    pub revocation: RevocationStage,
     /// How long after a device reports "off" the host may still respond.
     pub silent_within: Span,
 }
@@ -81,6 +84,7 @@ impl State {
             // When fencing on request, the state itself waits for the host to leave the ring (`on_request.rs`), so the
             // driver need not.
             in_ring: in_ring && !fencing.is_asked_for(id),
+            revocation: membership.get(id).map(|record| victim.revocation_stage(record)).unwrap_or_default(),
             silent_within: silent_within(config),
         }
     }

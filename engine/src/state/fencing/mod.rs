@@ -6,8 +6,9 @@
 //! 1. If anything is waiting for the lost host, the host becomes a [`Victim`] (`lost_hosts.rs`). It is given time to
 //!    return (`grace.rs`), which cancels the fencing.
 //! 2. One member makes an attempt: it tries the victim's fence methods in order, and also waits for the victim's
-//!    watchdog if that is armed. If the attempt fails or the member leaves, another attempt follows, with the members
-//!    taking turns (`plan/fencing.rs`). There is no limit on attempts, and other hosts' services are not held up.
+//!    watchdog if that is armed (`watchdog.rs`, `revocation.rs`). If the attempt fails or the member leaves, another
+//!    attempt follows, with the members taking turns (`plan/fencing.rs`). There is no limit on attempts, and other
+//!    hosts' services are not held up.
 //! 3. A reported success is checked against signs of life (`silence.rs`, `veto.rs`), and becomes a [`FencedProof`].
 //!    Every way to obtain one is a constructor in [`proof`].
 //! 4. The proof releases the victim's services for placement. Powering the host on again is separate work
@@ -39,6 +40,7 @@ pub mod proof;
 pub(crate) mod protection;
 mod refusals;
 mod removal;
+pub mod revocation;
 mod signs;
 pub(super) mod silence;
 mod switch_on;
@@ -224,7 +226,8 @@ impl Fencing {
     /// Abandons the current attempt on a victim and restarts its delay, using the delay for joining hosts.
     fn begin_again(&mut self, context: &Context, membership: &Membership, node: NodeId) {
         if let Some((victim, record)) = self.victims.get_mut(&node).zip(membership.get(node)) {
-            (victim.attempt, victim.not_before) = (None, context.time + delay(context, record, true));
+            (victim.attempt, victim.revocation) = (None, None);
+            victim.not_before = context.time + delay(context, record, true);
         }
     }
 
@@ -309,7 +312,8 @@ impl Fencing {
         victim.was_on |= context.has(ReplayRule::SlowDevicesAreVerified)
             && membership.node_state(node) == Some(&NodeState::Lost { host_alive: true });
         victim.cause = Some(id);
-        let reset_at = membership.get(node).and_then(watchdog::reset_within).map(|within| context.time + within);
+        let needs_no_revocation = membership.get(node).filter(|record| !record.watchdog.reads_witness());
+        let reset_at = needs_no_revocation.and_then(watchdog::reset_within).map(|within| context.time + within);
         let (decided, since) = (context.index, context.time);
         victim.attempt = Some(Attempt { number, by, decided, since, reset_at, head_start });
         FencedProof::forged(Mutant::StartBeforeFenced, id)
@@ -458,24 +462,29 @@ impl Fencing {
         let failed = format!("fencing failed {}", faults::times(victim.failures));
         let (name, left) = (context.node_name(node), |until: Timestamp| until.since(now).rounded_up());
         // An explicit delay can outlast the grace period, and a watchdog can end it.
-        let reset_at = victim.attempt.as_ref().and_then(|attempt| attempt.reset_at);
+        let after_revocation = victim.revocation.map(|it| it.expected).filter(|at| *at > now);
+        let reset_at = victim.attempt.as_ref().and_then(|attempt| attempt.reset_at).or(after_revocation);
         let grace = self.grace_until(context, membership, node);
         let grace = grace.filter(|until| *until > victim.not_before && reset_at.is_none_or(|at| at > *until));
         let may_be_off = NoSignOfLife::of(context, membership, node, Claim::Off).is_some();
         let confirm = if may_be_off { format!("; if it is off, run: belay ack-fence {name}") } else { String::new() };
+        let armed = membership.get(node).filter(|record| watchdog::reset_within(record).is_some());
+        let unless =
+            if armed.is_some_and(|it| it.watchdog.reads_witness()) { " unless it reads the witness" } else { "" };
         Some(match (&victim.attempt, &victim.last_failure) {
             _ if victim.held.is_some() => "reported as off, but that counts only once its heartbeat stops".to_owned(),
-            _ if context.disarmed.is_some() && membership.get(node).and_then(watchdog::reset_within).is_some() => {
-                "not fenced while the cluster is disarmed, but its own watchdog still resets it; its VMs then wait for: belay arm".to_owned()
-            }
+            _ if context.disarmed.is_some() && armed.is_some() => format!(
+                "not fenced while the cluster is disarmed, but its own watchdog still resets it{unless}; its VMs then \
+                 wait for: belay arm"
+            ),
             _ if context.disarmed.is_some() => "not fenced while the cluster is disarmed".to_owned(),
             _ if grace.is_some() => {
                 format!("has {} to rejoin; to fence it now, run: belay fence {name}", left(grace.unwrap_or(now)))
             }
-            (Some(Attempt { reset_at: Some(at), by, .. }), _) => format!(
-                "being fenced by {}; its own watchdog resets it in {} at the latest{confirm}",
-                context.node_name(*by),
-                left(*at)
+            (Some(attempt), _) if reset_at.is_some() => format!(
+                "being fenced by {}; its own watchdog resets it in {}{confirm}",
+                context.node_name(attempt.by),
+                left(reset_at.unwrap_or(now))
             ),
             (Some(attempt), None) => format!("being fenced by {}", context.node_name(attempt.by)),
             (Some(attempt), Some(_)) => format!("{failed}, {} is retrying", context.node_name(attempt.by)),
@@ -508,8 +517,10 @@ fn describe_methods(context: &Context, membership: &Membership, node: NodeId) ->
         let devices: Vec<&str> = method.devices.iter().map(|device| device.fence_device.as_str()).collect();
         format!("method {} ({})", method.name, devices.join(", "))
     });
-    let reset = membership.get(node).and_then(watchdog::reset_within);
-    let reset = reset.map(|within| format!("its own watchdog resets it within {}", within.rounded_up()));
+    let reset = membership.get(node).and_then(|record| {
+        let from = if record.watchdog.reads_witness() { " after its lease is revoked" } else { "" };
+        Some(format!("its own watchdog resets it within {}{from}", watchdog::reset_within(record)?.rounded_up()))
+    });
     words.chain(reset).collect::<Vec<_>>().join(", then ")
 }
 

@@ -113,7 +113,10 @@ impl State {
             || mutant::is(Mutant::NfsRestartNeedsNoSilence);
         // A fence device shows that the host is off now. A watchdog may have reset it long ago, and a host that has
         // booted without joining writes no heartbeat. By then, part of the old lease has passed anyway.
-        let doubt = if !proof.is_by_device() && now.since(host.since) >= ANNOUNCE_WITHIN {
+        // A host with a lease from the witness runs on after its loss, so there the time counts from its last heartbeat.
+        let has_just_written = host.watchdog.reads_witness()
+            && self.context.witnesses.wrote_after(node, Timestamp(now.0.saturating_sub(ANNOUNCE_WITHIN.0)));
+        let doubt = if !proof.is_by_device() && now.since(host.since) >= ANNOUNCE_WITHIN && !has_just_written {
             NfsDoubt::MayHaveBooted
         } else if !has_stopped {
             NfsDoubt::MayStillWrite

@@ -48,6 +48,9 @@ pub struct Victim {
     /// The request to hand its services over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hand_over: Option<super::hand_over::HandOver>,
+    /// The decision to end its lease on the witnesses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revocation: Option<super::revocation::Revocation>,
     /// The host has had power since it was lost: it was still in the ring, or a fence device has reported "on". If it is
     /// found off later, an attempt has probably switched it off without being able to report that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -72,7 +75,7 @@ pub struct Attempt {
     /// When it began.
     #[serde(default)]
     pub since: Timestamp,
-    /// When the host's own watchdog must have reset it.
+    /// When the host's own watchdog must have reset it, unless that depends on a revocation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reset_at: Option<Timestamp>,
     /// How long the member waits before it powers the victim off. In a two-node cluster, this lets the preferred
@@ -106,6 +109,7 @@ impl Victim {
             fencer_was_lost: false,
             held: None,
             hand_over: None,
+            revocation: None,
             was_on: false,
             lost_fencers: BTreeSet::new(),
             refusals: BTreeMap::new(),
@@ -169,7 +173,7 @@ impl SwitchOn {
 }
 
 belay_proto::since! {
-    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on, lost_fencers; V0_6: refusals; }
+    struct Victim { FIRST: since, not_before, first_attempt, attempt, failures, last_failure, no_method, cause; POWER: methods_survived, answered; V0_3: faults; V0_4: fencer_was_lost, held, hand_over; V0_5: was_on, lost_fencers; V0_6: refusals, revocation; }
     struct Attempt { FIRST: number, by, decided, since, reset_at, head_start; }
     struct SwitchOn { FIRST: method, uses, asked, next, tries, stage, last_failure, cause; }
     enum SwitchOnStage { FIRST: Waits { not_before }, Tried(attempt), Done { by }, GivenUp; }

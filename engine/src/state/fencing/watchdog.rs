@@ -3,7 +3,8 @@
 //! A host feeds its watchdog only while it holds a lease, which is a recent acknowledgement of its heartbeat by a
 //! majority (`node/tasks/lease.rs`). Its last feeding is therefore at most [`FED_WITHIN`] after a majority decided to
 //! continue without it. An attempt to fence the host begins after that decision, so the host is down [`reset_within`]
-//! after the attempt began. For a timeout of 5 s, that is 5 s + 1.5 s + a margin of 0.5 s + 1 % = 7.05 s.
+//! after the attempt began. For a timeout of 5 s, that is 5 s + 1.5 s + a margin of 0.5 s + 1 % = 7.05 s. If the host also has a
+//! lease from the witness, that time counts from the revocation of this lease (`revocation.rs`).
 //!
 //! This is safe only if the other hosts never rely on a watchdog that is not armed. Arming and disarming are therefore
 //! handshakes through the log:
@@ -11,7 +12,8 @@
 //! ```text
 //!   arm:      requested in entry 7 ──► the host arms it ──► it reports that (asked: 7) ──► the others rely on it
 //!   disarm:   requested in entry 9, and nobody relies on it ──► entry 9 is committed ──► the host disarms it
-//!   timeout:  the host needs a new one ──► arming is requested again in entry 8, and nobody relies on the old one
+//!   change:   the host needs another timeout or other witnesses ──► arming is requested again in entry 8, and nobody
+//!             relies on the old one
 //! ```
 //!
 //! The host arms the device before it reports that, and disarms it only after a majority has stored that nobody may
@@ -22,7 +24,7 @@ use super::super::State;
 use super::super::context::Context;
 use super::super::journal::node_event;
 use super::super::membership::record::NodeRecord;
-use super::Membership;
+use super::revocation::LeaseSources;
 use belay_config::model::WatchdogUse;
 use belay_proto::history::EventName;
 use belay_proto::{Index, NodeId, Span};
@@ -44,17 +46,26 @@ pub struct Watchdog {
     pub wanted: bool,
     /// The time from the last feeding to the reset. Set only while the other hosts may rely on the watchdog.
     pub timeout: Option<Span>,
+    /// Where that request lets the host renew its lease without a majority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sources: Option<LeaseSources>,
 }
 
 impl Watchdog {
     /// Makes a new request to arm or disarm. Nobody relies on the watchdog until the host has confirmed this one.
-    pub(in crate::state) fn ask(&mut self, context: &Context, wanted: bool) {
-        *self = Self { asked: context.index, wanted, timeout: None };
+    pub(in crate::state) fn ask(&mut self, context: &Context, wanted: bool, sources: Option<LeaseSources>) {
+        *self = Self { asked: context.index, wanted, timeout: None, sources };
+    }
+
+    /// Whether the host keeps feeding without a majority, for as long as it finds no revocation on the witness.
+    #[must_use]
+    pub fn reads_witness(&self) -> bool {
+        self.sources.is_some()
     }
 }
 
-/// How long after the start of an attempt a lost host has certainly self-fenced. `None` without an armed watchdog, or if
-/// that is known not to work.
+/// How long after the start of an attempt, or after the revocation of its lease, a lost host has certainly self-fenced.
+/// `None` without an armed watchdog, or if that is known not to work.
 pub(crate) fn reset_within(record: &NodeRecord) -> Option<Span> {
     let timeout = if record.past_fencing.watchdog_failed { None } else { record.watchdog.timeout }?;
     // Add one percent for drift between the two hosts' clocks.
@@ -63,6 +74,12 @@ pub(crate) fn reset_within(record: &NodeRecord) -> Option<Span> {
 }
 
 impl State {
+    /// Asks a member to arm its watchdog, or to disarm it.
+    pub(in crate::state) fn ask_for_watchdog(&mut self, node: NodeId, wanted: bool) {
+        let sources = if wanted { self.lease_sources(node) } else { None };
+        self.membership.ask_for_watchdog(&self.context, node, wanted, sources);
+    }
+
     /// The domains that a host may keep running if its watchdog fails to reset it.
     ///
     /// These are the unmanaged domains, which no other host will start. One that is a protected VM under another name,
@@ -113,7 +130,9 @@ pub(in crate::state) fn note_armed(state: &mut State, from: NodeId, asked: Index
     let State { context, membership, checks, .. } = state;
     if membership.note_watchdog(from, asked, timeout) {
         let name = context.node_name(from);
-        let text = format!("{name} resets itself if it is cut off: its watchdog fires after {timeout}");
+        let reads_witness = membership.get(from).is_some_and(|record| record.watchdog.reads_witness());
+        let also = if reads_witness { " and cannot renew its lease on the witness" } else { "" };
+        let text = format!("{name} resets itself if it is cut off{also}: its watchdog fires after {timeout}");
         context.note(node_event(EventName::WatchdogArmed, from, text), None);
         // The host may only just have loaded the watchdog driver, so an earlier check that found no device is stale.
         if context.cluster().is_some_and(|config| config.fence_daemon.watchdog == WatchdogUse::Fallback) {
@@ -122,12 +141,12 @@ pub(in crate::state) fn note_armed(state: &mut State, from: NodeId, asked: Index
     }
 }
 
-/// A member needs a different timeout. Arming is requested again, so that nobody relies on the old timeout, and the
-/// member may change it once that request is committed.
-pub(in crate::state) fn note_outdated(context: &Context, membership: &mut Membership, from: NodeId, asked: Index) {
+/// A member needs another timeout or other witnesses. Arming is requested again, so that nobody relies on the old ones,
+/// and the member may change them once that request is committed.
+pub(in crate::state) fn note_outdated(state: &mut State, from: NodeId, asked: Index) {
     let is_last = |record: &NodeRecord| record.in_view() && record.watchdog.wanted && record.watchdog.asked == asked;
-    if membership.get(from).is_some_and(is_last) {
-        membership.ask_for_watchdog(context, from, true);
+    if state.node(from).is_some_and(is_last) {
+        state.ask_for_watchdog(from, true);
     }
 }
 
@@ -138,5 +157,5 @@ pub(in crate::state) fn note_reset(context: &mut Context, from: NodeId, reason: 
 }
 
 belay_proto::since! {
-    struct Watchdog { FIRST: asked, wanted, timeout; }
+    struct Watchdog { FIRST: asked, wanted, timeout; V0_6: sources; }
 }

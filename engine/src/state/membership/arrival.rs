@@ -41,7 +41,7 @@ impl Membership {
         // handshake has to start over.
         let is_armed = same_boot && !record.ended && !member.diverged && record.watchdog.timeout.is_some();
         if !is_armed || !context.has(ReplayRule::WatchdogsOutliveDaemons) {
-            record.watchdog.ask(context, false);
+            record.watchdog.ask(context, false, None);
         }
         record.storage.host_arrives(same_boot, std::mem::take(&mut record.ended));
         if !same_boot || record.incarnation != Some(member.incarnation) {

@@ -4,6 +4,7 @@ use super::Membership;
 use super::record::Evacuation;
 use crate::state::context::Context;
 use crate::state::fencing::protection::DeviceReport;
+use crate::state::fencing::revocation::LeaseSources;
 use crate::state::fencing::watchdog;
 use belay_proto::entry::FenceOutcome;
 use belay_proto::{Index, NodeId, ReplayRule, Span};
@@ -106,9 +107,15 @@ impl Membership {
     }
 
     /// Asks a member to arm its watchdog, or to disarm it.
-    pub(in crate::state) fn ask_for_watchdog(&mut self, context: &Context, node: NodeId, wanted: bool) {
+    pub(in crate::state) fn ask_for_watchdog(
+        &mut self,
+        context: &Context,
+        node: NodeId,
+        wanted: bool,
+        sources: Option<LeaseSources>,
+    ) {
         if let Some(record) = self.nodes.get_mut(&node) {
-            record.watchdog.ask(context, wanted);
+            record.watchdog.ask(context, wanted, sources);
         }
     }
 

@@ -66,6 +66,11 @@ impl Witnesses {
         *self == Self::default()
     }
 
+    /// Whether a witness works for a member, which also finds its own heartbeat there. `None` until it has reported that.
+    pub(in crate::state) fn works_for(&self, member: NodeId, witness: WitnessId) -> Option<bool> {
+        self.access.get(&member)?.get(&witness).map(|it| it.fault.is_none() && !it.misses.contains(&member))
+    }
+
     /// A former member knows the key, so it is replaced together with the other secrets.
     pub(super) fn outdate_key(&mut self) {
         self.key_is_outdated = self.key.is_some();
@@ -144,6 +149,7 @@ impl State {
             }
             Report::Read(readings) => self.context.witnesses.note_readings(from, readings),
             Report::Answered { host, answer } => self.apply_hand_over_answer(*host, *answer),
+            Report::Revoked(stood) => self.apply_revocation_report(from, stood),
         }
     }
 

@@ -67,10 +67,8 @@ impl Overview<'_> {
             && reports.keys().any(|host| self.uses_tie_breaker(*host) && is_apart(*host))
     }
 
-    /// Whether a member has reported that the tie-breaker works for it, and that it finds its own heartbeat there.
     fn uses_tie_breaker(self, host: NodeId) -> bool {
-        let access = self.context.tie_breaker().and_then(|it| self.context.witnesses.access.get(&host)?.get(&it.id));
-        access.is_some_and(|it| it.fault.is_none() && !it.misses.contains(&host))
+        self.context.tie_breaker().is_some_and(|it| self.context.witnesses.works_for(host, it.id) == Some(true))
     }
 
     /// Whether nothing is known that would keep these members from winning a claim, and from being the only winner.

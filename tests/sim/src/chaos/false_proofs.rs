@@ -34,7 +34,10 @@ impl Sim {
         let mut rng = stream(seed, 20, 0);
         (self.witness.late, self.witness.torn) = (rng.pick(&[0, 2, 10]).unwrap_or(0), rng.range(0, 10));
         for _ in 0..rng.range(0, 3) {
-            let (at, fault) = (rng.range(5000, 200_000), rng.pick(&[WitnessFault::Hangs, WitnessFault::Garbled]));
+            let Some(host) = rng.pick(&self.ids()) else { return };
+            let faults =
+                [WitnessFault::Hangs, WitnessFault::Garbled, WitnessFault::Refuses(host), WitnessFault::Lags(host)];
+            let (at, fault) = (rng.range(5000, 200_000), rng.pick(&faults));
             self.after(at, SimEvent::World(WorldEvent::WitnessFails(fault)));
             self.after(at + rng.range(500, 60_000), SimEvent::World(WorldEvent::WitnessFails(None)));
         }

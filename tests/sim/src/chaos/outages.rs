@@ -28,7 +28,9 @@ impl Sim {
 
     /// The longest outage of these hosts that costs no VM its process, by the manual and for the present configuration.
     pub(super) fn tolerated_outage_ms(&self, hosts: &[NodeId]) -> u64 {
-        let Some(config) = self.member().and_then(|(_, state)| state.config()) else { return 0 };
+        let Some((state, config)) = self.member().and_then(|(_, state)| Some((state, state.config()?))) else {
+            return 0;
+        };
         let settings = &config.fence_daemon;
         let is_switch = hosts.len() > 1;
         let grace =
@@ -43,8 +45,11 @@ impl Sim {
         } else {
             u64::MAX
         };
-        let has_watchdog = self.ids().into_iter().any(|host| self.has_armed_watchdog(host));
-        let until_reset = if has_watchdog { settings.ride_out.unwrap_or_default().0 } else { u64::MAX };
+        // A witness whose reads take seconds renews no lease in time.
+        let reads_witness =
+            |host| self.witness.late == 0 && state.node(host).is_some_and(|it| it.watchdog.reads_witness());
+        let may_reset = self.ids().into_iter().any(|host| self.has_armed_watchdog(host) && !reads_witness(host));
+        let until_reset = if may_reset { settings.ride_out.unwrap_or_default().0 } else { u64::MAX };
         until_fenced.min(until_reset).saturating_sub(REJOINS_WITHIN_MS)
     }
 }

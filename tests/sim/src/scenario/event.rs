@@ -393,6 +393,10 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         Event::Witness(Some(WitnessFault::Garbled))
     } else if words.take("witness replays requests") {
         Event::Witness(Some(WitnessFault::Replays))
+    } else if words.take("witness refuses heartbeats of") {
+        Event::Witness(Some(WitnessFault::Refuses(names.host(words)?)))
+    } else if words.take("witness lags for") {
+        Event::Witness(Some(WitnessFault::Lags(names.host(words)?)))
     } else if words.take("witness works") {
         Event::Witness(None)
     } else if words.take("mend") {

@@ -12,7 +12,7 @@ use crate::world::tie_breaker::{Calls, Votes};
 use belay_engine::node::Event;
 use belay_proto::NodeId;
 use belay_proto::witness::hand_over::Message;
-use belay_proto::witness::service::{Beat, News, Order, Pace, Scan, Setup};
+use belay_proto::witness::service::{Beat, News, Order, Pace, Revoked, Scan, Setup, Written};
 use belay_proto::witness::{Fault, Key};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,8 @@ pub(crate) const ATTRIBUTES: &str = r#" path="/dev/mapper/witness" id="000102030
 
 /// How often a call that hangs is looked at again.
 const HANGS_FOR_MS: u64 = 200;
+/// See [`WitnessFault::Lags`]. A watchdog outlasts this.
+const LAG_MS: u64 = 7000;
 
 /// What is wrong with the witness itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +33,10 @@ pub enum WitnessFault {
     Garbled,
     /// Heartbeats that advance contain old requests. No attacker without the key can do as much.
     Replays,
+    /// It refuses the heartbeats of this host, which can still read. So no veto hides a lease that has ended too late.
+    Refuses(NodeId),
+    /// The same, and what this host has read takes seconds to reach it.
+    Lags(NodeId),
 }
 
 #[derive(Clone, Debug)]
@@ -50,6 +56,10 @@ pub(crate) enum WitnessEvent {
     ReadReturns {
         began_ms: u64,
     },
+    /// What a read has found reaches the host late.
+    ReadArrives(Box<Scan>),
+    /// A write with revocations is acknowledged.
+    Wrote(Written),
     /// A call about ballots and claims reaches the storage.
     AccessesCopy,
     /// Corosync drops the vote that this run of the daemon has cast.
@@ -66,6 +76,7 @@ pub(super) struct Service {
     daemon: Option<u64>,
     pace: Pace,
     message: Message,
+    revoked: Revoked,
     last_requests: Message,
     /// libvirt's hook refuses migrations, because the host has begun to hand over and has not had quorum since.
     refuses_migrations: bool,
@@ -159,7 +170,7 @@ impl Sim {
         let has_witness = daemon.node.state().config().is_some_and(|config| config.witness.configured.is_some());
         if has_witness && self.witness_service(host).daemon.replace(run_id) != Some(run_id) {
             let service = self.witness_service(host);
-            (service.pace, service.message) = (Pace::Never, Message::default());
+            (service.pace, service.message, service.revoked) = Default::default();
             self.node_event(host, Event::Witness(News::Connected(true)));
         }
     }
@@ -178,6 +189,7 @@ impl Sim {
                 service.last_requests.requests.extend(message.requests.clone());
                 return service.message = message;
             }
+            Order::Revoke(revoked) => return service.revoked = revoked,
             Order::Vote { id, place, call } => return self.order_vote(host, id, *place, call),
             Order::MakeKey => {
                 let key = Key(std::array::from_fn(|_| self.witness.rng.draw().to_le_bytes()[0]));
@@ -217,8 +229,13 @@ impl Sim {
             (Some(WitnessFault::Hangs), _) | (_, Some(StorageFault::Hangs)) => Some(Fault::Hangs),
             (Some(WitnessFault::Garbled), _) => Some(Fault::Damaged),
             (_, Some(StorageFault::Errors)) => Some(Fault::Fails("access fails: input/output error".to_owned())),
-            (None | Some(WitnessFault::Replays), None) => None,
+            (None | Some(WitnessFault::Replays | WitnessFault::Refuses(_) | WitnessFault::Lags(_)), None) => None,
         }
+    }
+
+    fn takes_heartbeats_of(&self, host: NodeId) -> bool {
+        self.witness_fault(host).is_none()
+            && ![WitnessFault::Refuses(host), WitnessFault::Lags(host)].map(Some).contains(&self.witness.fault)
     }
 
     /// Whether the witness tells this host of a pair that the other one has accepted a request which it lacks.
@@ -232,12 +249,15 @@ impl Sim {
     pub(crate) fn writes_heartbeats(&self, host: NodeId) -> bool {
         let h = self.hosts.get(&host).filter(|h| h.powered && h.held_events.is_none());
         let service = self.witness.services.get(&host).filter(|service| h.is_some_and(|h| h.boots == service.boot));
-        service.and_then(|it| it.setup.as_ref()).is_some_and(|setup| setup.writes) && self.witness_fault(host).is_none()
+        service.and_then(|it| it.setup.as_ref()).is_some_and(|setup| setup.writes) && self.takes_heartbeats_of(host)
     }
 
     pub(crate) fn witness_event(&mut self, host: NodeId, event: WitnessEvent) {
         match event {
             WitnessEvent::Write => self.write_heartbeat(host),
+            WitnessEvent::Wrote(written) => {
+                self.tell_daemon(host, News::Wrote(Written { ended_ms: self.now_of(host).mono_ms, ..written }));
+            }
             WitnessEvent::AccessesCopy => self.access_copy(host),
             WitnessEvent::VoteExpires(run_id) => self.vote_expires(host, run_id),
             WitnessEvent::Read(pause) => {
@@ -257,15 +277,23 @@ impl Sim {
                 self.host_after(host, HANGS_FOR_MS, HostEvent::Witness(WitnessEvent::ReadReturns { began_ms }));
             }
             WitnessEvent::ReadReturns { began_ms } => self.read_returns(host, began_ms),
+            WitnessEvent::ReadArrives(scan) => {
+                let scan = Scan { ended_ms: self.now_of(host).mono_ms, ..*scan };
+                self.end_read(host, scan.began_ms, Some(News::Scan(scan)));
+            }
         }
     }
 
     fn write_heartbeat(&mut self, host: NodeId) {
-        let (counter, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
+        let (counter, works) = (self.now_of(host).mono_ms, self.takes_heartbeats_of(host));
         let run_id = self.daemon(host).map(|daemon| daemon.run_id);
         let replays = self.witness.fault == Some(WitnessFault::Replays);
         let service = self.witness_service(host);
-        let mut message = if service.daemon == run_id { service.message.clone() } else { Message::default() };
+        let (mut message, revoked) = if service.daemon == run_id {
+            (service.message.clone(), service.revoked.clone())
+        } else {
+            Default::default()
+        };
         if replays {
             message.requests.clone_from(&service.last_requests.requests);
         }
@@ -273,42 +301,74 @@ impl Sim {
         let Some((setup, &slot)) = setup.and_then(|setup| Some((setup, setup.slots.get(&host)?))) else {
             return service.is_writing = false;
         };
-        message.last_request = setup.last_request;
+        (message.last_request, message.revoked) = (setup.last_request, revoked.slots);
+        let is_reported = service.pace == Pace::Urgent && !message.revoked.is_empty();
+        let written = setup.witnesses.first().map(|it| Written {
+            witness: it.id,
+            order: revoked.order,
+            began_ms: counter,
+            ended_ms: 0,
+        });
         let record =
             Record { slot, key: setup.key.clone(), host, beat: Beat { boot: service.boot.into(), counter }, message };
         let mut pause = setup.token.0 / 4;
-        if fault.is_none() {
+        if works {
             let takes = self.witness.latency();
             self.after(takes, SimEvent::World(WorldEvent::HeartbeatLands(Box::new(record))));
+            if is_reported && let Some(written) = written {
+                self.host_after(host, takes, HostEvent::Witness(WitnessEvent::Wrote(written)));
+            }
             pause = pause.max(takes);
         }
         self.host_after(host, pause, HostEvent::Witness(WitnessEvent::Write));
     }
 
     fn read_returns(&mut self, host: NodeId, began_ms: u64) {
-        let (ended_ms, fault) = (self.now_of(host).mono_ms, self.witness_fault(host));
-        let service = self.witness_service(host);
-        service.is_reading = false;
-        let Some((setup, pace)) = service.setup.clone().map(|setup| (setup, service.pace)) else { return };
-        let Some(witness) = setup.witnesses.first().map(|witness| witness.id) else { return };
+        let news = self.witness_service(host).setup.clone().and_then(|setup| self.read_records(host, &setup, began_ms));
+        match news {
+            Some(News::Scan(scan)) if self.witness.fault == Some(WitnessFault::Lags(host)) => {
+                self.host_after(host, LAG_MS, HostEvent::Witness(WitnessEvent::ReadArrives(Box::new(scan))));
+            }
+            news => self.end_read(host, began_ms, news),
+        }
+    }
+
+    fn read_records(&mut self, host: NodeId, setup: &Setup, began_ms: u64) -> Option<News> {
+        let (witness, ended_ms) = (setup.witnesses.first()?.id, self.now_of(host).mono_ms);
+        if let Some(fault) = self.witness_fault(host) {
+            return Some(News::ReadFailed(witness, fault));
+        }
         let mounted = self.witness.mounted_by(host);
         let SimWitness { rng, records, torn, .. } = &mut self.witness;
-        let records = &records[mounted];
-        let says = records.values().filter(|it| it.message != Message::default());
-        let messages = says.map(|it| (it.host, it.message.clone())).collect();
-        let beats = setup.slots.iter().filter_map(|(&writer, slot)| match records.get(slot) {
-            None => Some((writer, None)),
-            Some(it) => {
-                (it.host == writer && it.key == setup.key && !rng.chance(*torn)).then_some((writer, Some(it.beat)))
+        let (beats, messages, invalid) = Default::default();
+        let mut scan = Scan { witness, began_ms, ended_ms, beats, messages, invalid, is_direct: true };
+        for (&writer, slot) in &setup.slots {
+            let record = records[mounted].get(slot);
+            let invalid = record.and_then(|it| {
+                let is_foreign = it.host != writer || it.key != setup.key;
+                if is_foreign { Some(it.beat.counter) } else { rng.chance(*torn).then_some(!ended_ms) }
+            });
+            if let Some(hash) = invalid {
+                scan.invalid.insert(writer, hash);
+            } else {
+                scan.beats.insert(writer, record.map(|it| it.beat));
+                let says = record.filter(|it| it.message != Message::default());
+                scan.messages.extend(says.map(|it| (writer, it.message.clone())));
             }
-        });
-        let news = match fault {
-            Some(fault) => News::ReadFailed(witness, fault),
-            None => News::Scan(Scan { witness, began_ms, ended_ms, beats: beats.collect(), messages }),
-        };
-        self.tell_daemon(host, news);
-        if let Some(interval) = pace.interval(setup.token) {
-            self.read_after(host, interval.0.saturating_sub(ended_ms.saturating_sub(began_ms)));
+        }
+        Some(News::Scan(scan))
+    }
+
+    fn end_read(&mut self, host: NodeId, began_ms: u64, news: Option<News>) {
+        let took_ms = self.now_of(host).mono_ms.saturating_sub(began_ms);
+        let service = self.witness_service(host);
+        service.is_reading = false;
+        let interval = service.setup.as_ref().and_then(|setup| service.pace.interval(setup.token));
+        if let Some(news) = news {
+            self.tell_daemon(host, news);
+        }
+        if let Some(interval) = interval {
+            self.read_after(host, interval.0.saturating_sub(took_ms));
         }
     }
 }

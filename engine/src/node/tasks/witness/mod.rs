@@ -5,6 +5,7 @@
 //!
 //! * `tracks.rs` remembers the reads, and judges the heartbeat of an absent host.
 //! * `messages.rs` exchanges the requests and answers of hand-overs.
+//! * `renewals.rs` renews this host's lease with its reads, and `revocations.rs` ends the leases of lost hosts.
 //! * `missed_requests.rs` tells one host of a pair that its state is outdated.
 //! * `access.rs` finds out how well each witness works.
 //! * `upkeep.rs` creates and retires witnesses, and offers keys.
@@ -12,18 +13,22 @@
 mod access;
 mod messages;
 mod missed_requests;
+mod renewals;
+mod revocations;
 mod tracks;
 mod upkeep;
 
+use super::lease::Lease;
 use crate::node::replica::Missed;
 use crate::node::{Action, HEARTBEAT_MS, Now, Replica, Step};
 use crate::state::fencing::checks::silent_within;
 use crate::state::witness::Absence;
 use belay_proto::entry::EntryPayload;
 use belay_proto::witness::hand_over::{Answer, Request};
-use belay_proto::witness::service::{News, Order, Pace, Setup};
+use belay_proto::witness::service::{News, Order, Pace, Scan, Setup};
 use belay_proto::witness::{Pulse, Reading, Report};
 use belay_proto::{NodeId, Span, Timestamp};
+use renewals::{Holder, Verdict};
 use std::collections::BTreeMap;
 use tracks::{Question, Tracks};
 
@@ -38,6 +43,8 @@ pub(crate) struct WitnessTask {
     upkeep: upkeep::Upkeep,
     messages: messages::Messages,
     missed_requests: missed_requests::MissedRequests,
+    renewals: renewals::Renewals,
+    revocations: revocations::Revocations,
     /// The absent hosts, each with the moment at which this node learned of its absence.
     absent: BTreeMap<NodeId, (Absence, u64)>,
     term_opened_ms: u64,
@@ -48,18 +55,21 @@ pub(crate) struct WitnessTask {
 }
 
 impl WitnessTask {
-    pub(crate) fn receive(&mut self, replica: &Replica, step: &mut Step, news: News) {
+    pub(crate) fn receive(&mut self, replica: &Replica, step: &mut Step, lease: &mut Lease, news: News) {
         match news {
             News::Connected(is_connected) => {
                 (self.is_connected, self.setup, self.pace) = (is_connected, None, Pace::Never);
                 self.messages.reconnect();
+                self.revocations.reconnect();
                 self.access.reconnect();
             }
             News::Scan(scan) => {
                 self.access.note_read(scan.witness, step.now);
                 self.tracks.note(&scan);
                 self.missed_requests.note(&scan);
+                self.renew(replica, step, lease, &scan);
             }
+            News::Wrote(written) => self.revocations.note(replica, step, written),
             News::ReadFailed(witness, fault) => {
                 self.access.note_read_failure(witness, fault);
                 self.missed_requests.note_failure();
@@ -68,6 +78,22 @@ impl WitnessTask {
             News::Vote { id, result } => self.access.note_votes(id, result.err()),
             News::Key(key) => send(replica, step, Report::Key(key)),
             News::Created(witness) => self.upkeep.offer(replica, step, witness),
+        }
+    }
+
+    fn renew(&mut self, replica: &Replica, step: &mut Step, lease: &mut Lease, scan: &Scan) {
+        let Some((sources, config)) = lease.sources().zip(replica.state().config()) else { return };
+        let holder = Holder {
+            me: replica.me(),
+            sources,
+            echoed_ms: lease.echoed_ms(),
+            token_ms: config.totem.token_ms.into(),
+            writers: &replica.state().expected_writers(scan.witness),
+        };
+        match self.renewals.judge(scan, &self.tracks, &holder) {
+            Verdict::RenewedFrom(read_ms) => lease.renew_by_witness(step, read_ms),
+            Verdict::RevokedBy(member) => lease.note_revocation(replica, step, member),
+            Verdict::NotRenewed => {}
         }
     }
 
@@ -110,7 +136,7 @@ impl WitnessTask {
     }
 
     /// Runs after every event. `answer` is what this host has to say about its own hand-over.
-    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, answer: Option<Answer>) {
+    pub(crate) fn advance(&mut self, replica: &Replica, step: &mut Step, lease: &Lease, answer: Option<Answer>) {
         self.overdue_ms = None;
         // A host without a state does not know its witnesses, and must leave the service to write to those that it has.
         if replica.state().config().is_none() {
@@ -124,7 +150,8 @@ impl WitnessTask {
             self.absent.clear();
         }
         if self.is_connected {
-            self.direct_service(replica, step);
+            self.direct_service(replica, step, lease);
+            self.revocations.say(replica, step);
             self.messages.say(replica, step, answer);
         }
     }
@@ -201,7 +228,7 @@ impl WitnessTask {
         }
     }
 
-    fn direct_service(&mut self, replica: &Replica, step: &mut Step) {
+    fn direct_service(&mut self, replica: &Replica, step: &mut Step, lease: &Lease) {
         let (state, overview) = (replica.state(), replica.state().overview());
         let context = overview.context;
         // Without quorum the service keeps its setup, because the stored state may be outdated or lost. A change that
@@ -223,7 +250,9 @@ impl WitnessTask {
             || overview.absent_hosts().any(is_unproven) || replica.is_tied() || missed_requests::applies(replica);
         let pace = if !context.has_witness() {
             Pace::Never
-        } else if replica.term_is_open() && (is_awaited() || overview.awaits_readings()) {
+        } else if lease.depends_on_witness(step.now)
+            || replica.term_is_open() && (is_awaited() || overview.awaits_readings())
+        {
             Pace::Urgent
         } else if overview.needs_no_heartbeat(replica.me()) && !watches() {
             Pace::Never

@@ -33,6 +33,8 @@ struct Track {
     wrote_after_ms: [Option<u64>; 2],
     /// What the heartbeat said when it last advanced. A record that is written again later does not change this.
     message: Option<Message>,
+    /// The last read has found an older record than an earlier one did.
+    is_outdated: bool,
 }
 
 /// What a host has said in its newest heartbeat on one witness.
@@ -83,11 +85,13 @@ enum Finding {
 
 impl Track {
     fn note(&mut self, scan: &Scan, host: NodeId, beat: Option<Beat>) {
+        let is_of_former_boot = self.highest.iter().skip(1).any(|known| Some(known.boot) == beat.map(|it| it.boot));
         if beat.is_some_and(|beat| self.remember(beat)) {
             self.wrote_after_ms = [Some(self.read_ms.0), self.wrote_after_ms[0]];
             self.unchanged_since_ms = scan.ended_ms;
             self.message = scan.messages.get(&host).cloned();
         }
+        self.is_outdated = is_of_former_boot || self.highest.front() != beat.as_ref();
         self.read_ms = (scan.began_ms, scan.ended_ms);
     }
 
@@ -141,6 +145,7 @@ impl Tracks {
                 unchanged_since_ms: scan.ended_ms,
                 wrote_after_ms: [None; 2],
                 message: None,
+                is_outdated: false,
             };
             self.0.entry((scan.witness, host)).or_insert_with(first).note(scan, host, beat);
         }
@@ -165,6 +170,17 @@ impl Tracks {
     pub(super) fn advanced_ms(&self, witness: WitnessId, host: NodeId) -> Option<u64> {
         let track = self.0.get(&(witness, host))?;
         track.wrote_after_ms[0].map(|_| track.unchanged_since_ms)
+    }
+
+    /// Whether a host has certainly written to a witness since this moment.
+    pub(super) fn wrote_since(&self, witness: WitnessId, host: NodeId, moment_ms: u64) -> bool {
+        self.0.get(&(witness, host)).is_some_and(|track| track.wrote_since(moment_ms))
+    }
+
+    /// Whether the last valid record of a host was older than one that had been read before. The witness was then rolled
+    /// back, or an old write has landed late.
+    pub(super) fn is_outdated(&self, witness: WitnessId, host: NodeId) -> bool {
+        self.0.get(&(witness, host)).is_some_and(|track| track.is_outdated)
     }
 
     pub(super) fn has_stopped(&self, witness: WitnessId, host: NodeId, absent_ms: u64, token_ms: u64) -> bool {
@@ -207,17 +223,16 @@ mod tests {
     /// Corosync notices the loss of a host that died or was cut off at 10 s.
     const LOSS: u64 = 12_200;
 
+    fn scan(witness: WitnessId, began_ms: u64, ended_ms: u64, beat: Beat) -> Scan {
+        let beats = [(HOST, Some(beat))].into();
+        Scan { witness, began_ms, ended_ms, beats, messages: [].into(), invalid: [].into(), is_direct: true }
+    }
+
     /// Reads at these moments. The host writes every 250 ms until `stops`.
     fn read(tracks: &mut Tracks, witness: WitnessId, moments: impl Iterator<Item = u64>, stops: u64) {
         for at in moments {
             let beat = Beat { boot: 1, counter: at.min(stops) / 250 };
-            tracks.note(&Scan {
-                witness,
-                began_ms: at,
-                ended_ms: at + 2,
-                beats: [(HOST, Some(beat))].into(),
-                messages: [].into(),
-            });
+            tracks.note(&scan(witness, at, at + 2, beat));
         }
     }
 
@@ -293,8 +308,7 @@ mod tests {
     fn old_records_that_are_written_again_are_no_sign_of_life() {
         let mut tracks = until_the_loss(0, 10_000);
         for (at, counter) in (LOSS..14_000).step_by(100).zip(1..) {
-            let beats = [(HOST, Some(Beat { boot: 1, counter }))].into();
-            tracks.note(&Scan { witness: ONE, began_ms: at, ended_ms: at, beats, messages: [].into() });
+            tracks.note(&scan(ONE, at, at, Beat { boot: 1, counter }));
         }
         assert_eq!(pulse(&tracks, 14_000), Some(Pulse::Silent));
     }

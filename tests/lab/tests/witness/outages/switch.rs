@@ -40,7 +40,8 @@ pub(super) fn reboots(cluster: &Cluster, takes_storage: bool) -> Result<()> {
     hosts.iter().try_for_each(Host::cut_link)?;
     hang(hosts, true)?;
     hosts.iter().try_for_each(|host| loses_quorum(cluster, host))?;
-    shows(&hosts[0], "belay status", "its watchdog resets it within")?;
+    let fate = if takes_storage { "its watchdog resets it within" } else { "it renews its lease on the witness" };
+    shows(&hosts[0], "belay status", fate)?;
     eprint!("{}", hosts[0].run("belay status")?.stdout);
     sleep(outage.saturating_sub(began.elapsed()));
     let (early, late) = hosts.split_at(hosts.len().div_ceil(2));
