@@ -1,6 +1,7 @@
 //! Outages of the network on real hosts, whose watchdogs really reset them.
 
 mod cable;
+mod lease;
 mod outdated;
 mod reset;
 mod rooms;
@@ -46,6 +47,11 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("its belayd hangs meanwhile", reset::daemon_hangs)
         .scene("ride_out is shortened meanwhile", reset::setting_changes)
         .scene("a BMC that answers late ends the wait", reset::late_bmc);
+    let lease = suite("outage_with_lease", || boot("debug", 3, 10))
+        .step("the hosts arm their watchdogs with the witness", lease::set_up)
+        .scene("the switch is away, and no host is reset", lease::switch_is_away)
+        .scene("a host that stays cut off is revoked and reset before its guest starts elsewhere", lease::is_revoked)
+        .scene("a host dies with its BMC, and then another one", lease::two_die);
     let rooms = suite("outage_of_room", rooms::boot)
         .step("the commands of the page about two rooms work", rooms::page)
         .scene("a room goes dark, and the witness stalls", rooms::goes_dark);
@@ -57,6 +63,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         switch_reboots(suite("outage_of_four", || boot("debug", 4, 30))),
         cable,
         reset,
+        lease,
         rooms,
         upgraded,
     ];
