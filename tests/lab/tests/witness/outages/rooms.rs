@@ -39,7 +39,7 @@ pub(super) fn page(cluster: &Cluster) -> Result<()> {
     let are_apart = || (room_of(cluster, "db1")? == 0 && room_of(cluster, "db2")? == 1).then_some(());
     until("each VM is in its room", PATIENCE, are_apart)?;
     let without_quorum = first.run("belay simulate --fail node2 node3 node4")?.stdout;
-    ensure!(without_quorum.contains("node1 is reset by its watchdog"), "{without_quorum}");
+    ensure!(without_quorum.contains("have no quorum") && !without_quorum.contains("is reset"), "{without_quorum}");
     Ok(())
 }
 
