@@ -76,7 +76,7 @@ pub(crate) struct Lease {
     passed_on: Option<Index>,
     /// W, once the daemon has armed the device for that request.
     device: Option<Span>,
-    /// R, as the others know it for that request.
+    /// R, which is never longer than a time that the others may rely on.
     ride_out: Span,
     /// Where that request lets this host renew its lease without a majority.
     sources: Option<LeaseSources>,
@@ -191,8 +191,13 @@ impl Lease {
             return None;
         }
         self.device = Some(device);
-        let timeout = Span(device.0.saturating_add(configured_ride_out(replica).0));
-        watchdog.timeout.is_none().then_some(EntryPayload::Watchdog { asked, timeout })
+        if watchdog.timeout.is_some() {
+            return None;
+        }
+        // The others may rely on this report before this host learns that they have it.
+        let ride_out = configured_ride_out(replica);
+        self.ride_out = self.ride_out.min(ride_out);
+        Some(EntryPayload::Watchdog { asked, timeout: Span(device.0.saturating_add(ride_out.0)) })
     }
 
     /// Asks for a new handshake if the ride-out time or the witnesses have changed since the last one.
@@ -232,9 +237,11 @@ impl Lease {
         if asked == Index(0) || !is_committed || lacks_lease || self.passed_on == Some(asked) && !is_retry_due {
             return;
         }
-        (self.passed_on, self.device, self.ride_out) = (Some(asked), None, Span::ZERO);
+        // The ride-out time stays, because a witness that fails causes a new request, and the network may be next.
+        (self.passed_on, self.device) = (Some(asked), None);
         self.sources.clone_from(&record.watchdog.sources);
         if let Some(resets_within) = record.watchdog.timeout {
+            self.ride_out = Span::ZERO;
             return step.push(Action::KeepWatchdog { asked, resets_within });
         }
         step.push(match replica.state().config() {
