@@ -118,7 +118,7 @@ function ofCluster(cluster: Cluster): Shown[] {
   const alarms: Shown[] = [];
   if (!status.quorate) {
     const missing = status.members.filter((member) => !member.online).map((member) => member.name);
-    const text = `${capital(kindsIn(status).all)} cannot be started or moved. A host with an armed watchdog resets itself; on other hosts they keep running. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
+    const text = `${capital(kindsIn(status).all)} cannot be started or moved. They keep running, but a host with an armed watchdog resets itself if it cannot read the witness. Start ${missing.join(", ") || "the other hosts"}, or repair the network between them.`;
     alarms.push({ subject: "no-quorum", tone: "danger", title: "No quorum", text, actions: [] });
   }
   if (status.disarmed) {

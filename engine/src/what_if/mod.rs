@@ -251,8 +251,8 @@ impl WhatIf {
         Played { steps: self.events.drain(..).map(step).collect(), verdict, quorate: self.quorate, resets }
     }
 
-    /// Lets the armed watchdogs fire of the hosts that need a majority to feed them, and returns these hosts. The witness
-    /// is assumed to work.
+    /// Resets the hosts that cannot feed their armed watchdogs without a majority, and returns them. The witness is
+    /// assumed to work.
     fn reset_hosts(&mut self) -> BTreeSet<NodeId> {
         // A watchdog that the simulation itself has asked for is assumed to be armed, which is the worse case here.
         let is_armed =

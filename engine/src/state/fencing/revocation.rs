@@ -62,7 +62,7 @@ pub enum RevocationStage {
 impl Victim {
     pub(super) fn revocation_stage(&self, record: &NodeRecord) -> RevocationStage {
         match self.revocation {
-            _ if record.watchdog.sources.is_none() => RevocationStage::NotNeeded,
+            _ if !record.watchdog.reads_witness() => RevocationStage::NotNeeded,
             None => RevocationStage::Postponed,
             Some(Revocation { is_complete: false, .. }) => RevocationStage::Ordered,
             Some(Revocation { is_complete: true, .. }) => RevocationStage::Complete,

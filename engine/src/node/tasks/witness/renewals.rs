@@ -68,7 +68,7 @@ impl Renewals {
                 (Some(beat), _) if revokes(host) || tracks.is_outdated(scan.witness, *host) => Record::Valid(*beat),
                 (Some(_), _) => return false,
                 (None, Some(hash)) => Record::Invalid(*hash),
-                // The service does not know this host's slot.
+                // The service has not read that host's slot.
                 (None, None) => return true,
             };
             let known = self.objections.entry((scan.witness, *host)).or_insert((record, scan.ended_ms));
