@@ -101,6 +101,13 @@ impl Sim {
         let is_paused =
             |id: &NodeId| state.and_then(|state| state.node(*id)).is_some_and(|it| it.nfs_restart.is_some());
         let paused = Vec::from_iter(self.ids().into_iter().filter(is_paused));
+        // After a split, the cluster's time can be behind that of the side which has lost. So a heartbeat from an absence
+        // that has ended could seem newer than a later proof.
+        let is_member = |id: &NodeId| state.and_then(|state| state.node(*id)).is_some_and(|it| it.in_view());
+        let members = Vec::from_iter(self.ids().into_iter().filter(is_member));
+        if let Some(server) = &mut self.nfs {
+            server.writes.retain(|(reader, absent), _| *reader != host || !members.contains(absent));
+        }
         self.facts.late_causes.extend(paused.into_iter().map(LateCause::Host));
         let Some(daemon) = self.daemon_mut(host) else { return };
         let time = daemon.node.state().time().max(daemon.node.state().time_at(now.wall));
