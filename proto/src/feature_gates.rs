@@ -34,6 +34,9 @@ pub enum FeatureGate {
     ExitedGuestsAreDown,
     /// Only a majority renewed the lease under which a host feeds its watchdog.
     WitnessesRenewLeases,
+    /// A host that wrote its heartbeat was fenced after its corosync had been stopped, and one of two hosts was fenced as
+    /// soon as its device answered again after an outage.
+    WorkingHostsAreSpared,
 }
 
 impl Gate for FeatureGate {

@@ -158,7 +158,8 @@ rows! { FenceDaemon {
     /// How long Belay waits before it fences a host that it has declared lost.
     "post_fail_delay": Duration => post_fail_delay;
     /// How long `belayd` may be down or unresponsive on a running host before that host is fenced. The same time applies after
-    /// corosync was stopped cleanly. Less than 5 s causes a warning, because a restart of `belayd` can take that long.
+    /// corosync was stopped cleanly, unless the host writes its heartbeat. Less than 5 s causes a warning, because a restart of
+    /// `belayd` can take that long.
     "daemon_grace" new: Duration => daemon_grace = Span::seconds(30);
     /// How long a [lost host](reference/fencing.md#a-lost-host-gets-time-to-return) gets to rejoin if it has VMs and still writes its
     /// heartbeat, or if the others have only just regained quorum. The VMs of a host that is found to be off fail over at once.

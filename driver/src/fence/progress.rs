@@ -18,6 +18,8 @@ pub(super) struct RoundProgress {
     pub(super) has_skipped: bool,
     /// Whether its query was stopped, so that the next round can begin.
     pub(super) is_cut_short: bool,
+    /// Whether it has found a device back after an outage, so that the cluster is about to give the victim more time.
+    pub(super) has_seen_outage_end: bool,
 }
 
 /// The current method.

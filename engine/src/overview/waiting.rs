@@ -277,11 +277,12 @@ impl Overview<'_> {
         self.split_since().is_none_or(|split| record.owned_since.is_some_and(|since| since < split))
     }
 
-    /// With `two_node`: whether the other host's daemon was stopped while its VMs keep running. That may last for days,
-    /// during which only a restart in place is safe.
+    /// With `two_node`: whether the other host's daemon or corosync was stopped while its VMs keep running. That may last
+    /// for days, during which only a restart in place is safe.
     pub(crate) fn other_half_has_left(self) -> bool {
         let has_left = |(id, node): (NodeId, &NodeRecord)| {
-            self.may_be_split_peer(id, node) && node.node_state == NodeState::Left { stopped: false }
+            self.may_be_split_peer(id, node)
+                && (node.node_state == NodeState::Left { stopped: false } || node.is_absent_on_purpose(self.context))
         };
         self.context.has(ReplayRule::PairsRestartInPlace)
             && !self.context.locked

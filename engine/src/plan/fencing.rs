@@ -16,7 +16,7 @@ use crate::state::decision::{Cause, Decision, HostOrder};
 use crate::state::fencing::{Victim, watchdog};
 use crate::state::membership::record::NodeState;
 use belay_config::model::{Node, Survivor};
-use belay_proto::{NodeId, ReplayRule, Timestamp};
+use belay_proto::{FeatureGate, NodeId, ReplayRule, Timestamp};
 use std::cmp::Reverse;
 
 pub(super) const PLAN: Plan = Plan { run, due };
@@ -81,9 +81,11 @@ fn next_step(state: &State, node: NodeId, victim: &Victim, fencers: &[NodeId]) -
     // fence this host, and needs no head start.
     let has_left_ring = membership.node_state(node) == Some(&NodeState::Lost { host_alive: false });
     let is_first = state.fencing().attempts(node).saturating_add(1) == victim.first_attempt;
+    // A later attempt may turn into a race too, if it finds the victim's device back after an outage.
+    let may_get_more_time = context.has(FeatureGate::WorkingHostsAreSpared) && context.has_witness() && !victim.was_on;
     let yields = context.two_node()
         && has_left_ring
-        && is_first
+        && (is_first || may_get_more_time)
         && !state.fencing().is_asked_for(node)
         && survivor(state.overview()) == Some(node);
     let head_start = if yields { context.cluster().map(|config| config.fence_daemon.survivor_delay) } else { None };

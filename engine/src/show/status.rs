@@ -134,14 +134,14 @@ pub(super) fn member_detail(state: &State, id: NodeId, record: &NodeRecord, now:
         }
         NodeState::Down(proof) => proof.describe().into(),
         NodeState::Leaving { how: Departure::Keep } => "leaving, its VMs keep running".into(),
-        NodeState::Leaving { how: Departure::RingStops } => {
-            "corosync stops there; its VMs keep running, but it is fenced unless corosync returns within daemon_grace"
-                .into()
-        }
+        NodeState::Leaving { how: Departure::RingStops } => "corosync stops there; its VMs keep running".into(),
         NodeState::Leaving { .. } => state.overview().describe_leaving(id),
         NodeState::Left { stopped: true } if record.is_unheard() => "left before it had reported its VMs".into(),
         NodeState::Left { stopped: true } => "left, no VM runs there".into(),
         NodeState::Left { stopped: false } => "its VMs are running without supervision until its belayd rejoins".into(),
+        NodeState::Lost { .. } if state.fencing().is_excused(state.overview(), id) => {
+            "its VMs are running without supervision until its corosync and belayd rejoin".into()
+        }
         NodeState::Lost { .. } => super::witness::describe_pulse(state.overview(), id).unwrap_or_default().into(),
         NodeState::Unknown | NodeState::Online => String::new(),
     }

@@ -10,7 +10,7 @@ use super::services::record::ServiceRecord;
 use super::{ROUNDS_KEPT, State, fencing, membership, renamed, snapshot, view};
 use crate::life::Phase;
 use crate::mutant::{self, Mutant};
-use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, WorkOutcome};
+use belay_proto::entry::{Departure, DomainName, Entry, EntryPayload, Observation, Request, SignOfLife, WorkOutcome};
 use belay_proto::history::{EventKind, SubjectState};
 use belay_proto::{
     BootId, ClusterRequest, Code, FeatureGate, HostFacts, NodeId, ReplayRule, RequestId, ServiceName, Since, Size,
@@ -127,6 +127,9 @@ impl State {
                 self.apply_fence_outcome(entry.from, *victim, *attempt, outcome);
             }
             EntryPayload::SignOfLife { victim, attempt, sign } => {
+                if matches!(sign, SignOfLife::PoweredOn { .. }) {
+                    self.renew_grace(*victim, *attempt);
+                }
                 self.fencing.note_sign(&mut self.context, &self.membership, entry.from, *victim, *attempt, sign);
             }
             EntryPayload::Watchdog { asked, timeout } => watchdog::note_armed(self, entry.from, *asked, *timeout),
@@ -143,6 +146,7 @@ impl State {
 
         self.review_witnesses();
         self.review_grace();
+        self.review_excuses();
         self.keep_outgoing_voters(voter_set);
         if self.context.has(ReplayRule::SplitsKeepTheirBeginning) {
             let split_now = self.overview().split_since();

@@ -65,7 +65,7 @@ pub(super) fn work(state: &State, me: NodeId) -> Vec<Work> {
 /// Whether it is certain that no member has yet told a device to power the victim off.
 ///
 /// Only such an attempt queries the devices before it switches them. A retry begins with "off", so that a device whose
-/// `status` never answers can still fence the host.
+/// `status` never answers can still fence the host. The exception is `FenceChecks::is_behind_outage`.
 fn is_first_try(membership: &Membership, victim: &Victim, attempt: &Attempt) -> bool {
     let began = membership.get(attempt.by).map(|by| by.since);
     attempt.number == victim.first_attempt && began.is_some_and(|began| began <= attempt.since)

@@ -91,8 +91,8 @@ V0_3 {
         HostLeft "host-left" Notice "A host left the cluster cleanly, and no VM is running there."
         DaemonLeft "daemon-left" Notice "`belayd` was stopped cleanly on a host. The VMs there keep running without supervision."
         CorosyncStopped "corosync-stopped" Notice
-            "Corosync was stopped on a host. The VMs there keep running without supervision, until the host is fenced after \
-             `daemon_grace`."
+            "Corosync was stopped on a host. The VMs there keep running without supervision. Unless the host writes its \
+             heartbeat, it is fenced after `daemon_grace`."
         DaemonLost "daemon-lost" Warning
             "`belayd` on a host has crashed or is unresponsive, but the host is still in the corosync ring."
         HostLost "host-lost" Error "A host has stopped responding. Its VMs may still be running."

@@ -22,7 +22,7 @@ pub(crate) fn tests() -> Vec<Trial> {
     Suite::new("two_hosts", boot)
         .after_each(|cluster, _| cluster.check_guests())
         .step("of three hosts one is removed", one_is_removed)
-        .scene("the host with more VMs survives a separation", more_vms)
+        .scene("an outage of the switch costs nothing, and the host with more VMs survives a separation", more_vms)
         .scene("the host whose fence agent waits 8 s survives a separation", delayed_agent)
         .scene("the store of one host hangs, and the other one restarts its VM", hanging_store)
         .scene("a fence test finds that survivor_delay is too short", fence_test)
@@ -70,7 +70,30 @@ fn move_all_to_second(cluster: &Cluster) -> Result<()> {
 fn more_vms(cluster: &Cluster) -> Result<()> {
     let [first, second, _] = hosts(cluster)?;
     move_all_to_second(cluster)?;
+    ports_return_one_by_one(cluster, first, second)?;
     survives(cluster, second, first)
+}
+
+/// The survivor reaches the other host's BMC again before the hosts reach each other.
+fn ports_return_one_by_one(cluster: &Cluster, first: &Host, second: &Host) -> Result<()> {
+    let records = |text: &str| {
+        let found = || second.must("belay events --last 10").ok().filter(|events| events.contains(text));
+        until(text, 2 * PATIENCE, found).map(drop)
+    };
+    let works = || first.must("belay witness status").ok().filter(|it| it.contains("heartbeats from h1, h2"));
+    until("both hosts write heartbeats", PATIENCE, works)?;
+    cluster.configure(first, r#"s/<fence_daemon/& quorum_grace="30s"/"#)?;
+    let before = cluster.fenced();
+    [first, second].into_iter().try_for_each(|host| host.silence_bmc(true))?;
+    first.must("ip route add blackhole 10.77.0.12/32")?;
+    records("could not fence h1")?;
+    first.silence_bmc(false)?;
+    records("fence device bmc-h1 says that it is on")?;
+    std::thread::sleep(Duration::from_secs(5));
+    ensure!(cluster.fenced() == before, "a host was fenced");
+    second.silence_bmc(false)?;
+    returned(cluster, first, second)?;
+    cluster.configure(first, r#"s/ quorum_grace="30s"//"#)
 }
 
 fn delayed_agent(cluster: &Cluster) -> Result<()> {

@@ -195,6 +195,8 @@ pub(crate) struct Host {
     pub(crate) corosync: bool,
     /// Corosync was told to stop, and waits for the daemon.
     pub(crate) corosync_stops: bool,
+    /// The boot in which an administrator has stopped corosync.
+    pub(crate) corosync_stopped_in: Option<u32>,
     /// Hosts can reach each other only if they have the same number here.
     pub(crate) partition: u32,
     /// The key of its corosync ring in `Sim::groups`.
@@ -311,6 +313,7 @@ impl Sim {
             thawed: 0,
             corosync: false,
             corosync_stops: false,
+            corosync_stopped_in: None,
             partition: 0,
             group: None,
             quorum_report: None,

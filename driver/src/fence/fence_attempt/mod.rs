@@ -227,8 +227,9 @@ impl FenceAttempt {
         }
         let arguments = fence_call::arguments(device, fence_device, &self.work.victim_name)?;
         let within = context.settings.time_limit + extra_timeout(device, fence_device);
-        let asks_first =
-            (self.work.may_be_off || self.only_reads() || self.is_unverified()) && fence_device.known().has_status;
+        let needs_status =
+            self.work.may_be_off || self.only_reads() || self.is_unverified() || self.work.checks.is_behind_outage;
+        let asks_first = needs_status && fence_device.known().has_status;
         let agent = fence_device.agent.clone();
         Ok(Call {
             agent,
@@ -354,13 +355,14 @@ impl FenceAttempt {
     }
 
     /// Decides whether the device is switched although its `status` has failed. Usually it is, because the failure may
-    /// be transient, or the agent may have no `status`. In three cases the method fails instead:
+    /// be transient, or the agent may have no `status`. In these cases the method fails instead:
     ///
     /// * The method is unverified. `off` would succeed at a wrong outlet that is off, and after it a correct outlet
     ///   could never report "on".
     /// * The query took long, as it does at a dead BMC. Agents begin `off` with the same query, so the next method
     ///   would wait for that timeout twice.
     /// * The device has refused the login, and would count a second one against its account.
+    /// * The device is out of reach during an outage. `off` would succeed if the outage ended meanwhile.
     fn status_failed(
         &mut self,
         context: &mut AttemptContext<'_>,
@@ -372,7 +374,9 @@ impl FenceAttempt {
         let needs_on = self.is_unverified() && !self.method.found_on && call.known().effect != FenceEffect::Condition;
         let took_long = context.now > since + SHORT_QUERY;
         let is_refused = matches!(error, DeviceError::Agent(_, DeviceFault::Refused));
-        if self.only_reads() || is_refused || !checks.is_test && (needs_on || took_long) {
+        let is_out_of_reach = checks.is_behind_outage
+            && matches!(error, DeviceError::Agent(_, DeviceFault::Silent | DeviceFault::NoAccess));
+        if self.only_reads() || is_refused || is_out_of_reach || !checks.is_test && (needs_on || took_long) {
             // A failure while the device may only be read must not cost it its turn to switch.
             self.round.has_skipped |= self.only_reads();
             return self.device_failed(context, error);
@@ -386,7 +390,8 @@ impl FenceAttempt {
         if let Some((used, device)) = self.current_device().zip(self.current_fence_device()) {
             // "On" from a power device is a sign of life. From Ceph's blocklist it only means "not blocklisted", and
             // such a host may well be dead.
-            let news = (!device.is_blocklist() && !self.seen_on.contains(&device.name)).then(|| device.name.clone());
+            let is_known = self.seen_on.contains(&device.name) && !self.work.checks.is_behind_outage;
+            let news = (!device.is_blocklist() && !is_known).then(|| device.name.clone());
             // `fence_ipmilan` sleeps for 2 s after "off", in case the BMC reports it too early. If the victim is
             // answering right now and is switched off without delay, the shell can see when it really stops. So skip
             // the sleep to shorten the failover, unless the administrator has configured the timing.
@@ -403,6 +408,7 @@ impl FenceAttempt {
                 call.skipped_power_wait = OffStatus::SHORT_WAIT;
             }
             if let Some(device) = news {
+                self.round.has_seen_outage_end |= self.work.checks.is_behind_outage;
                 self.seen_on.insert(device.clone());
                 context.note_sign(self.target(), SignOfLife::PoweredOn { device });
             }
@@ -522,6 +528,7 @@ impl Attempt for FenceAttempt {
         }
         let only_read = self.only_reads();
         self.work.checks.still_writes = work.checks.still_writes;
+        self.work.checks.is_behind_outage = work.checks.is_behind_outage;
         self.work.checks.resting.clone_from(&work.checks.resting);
         if std::mem::replace(&mut self.work.checks.only_reads, work.checks.only_reads) {
             // In a two-node cluster, the grace period expires on both hosts at the same time. A head start that ran

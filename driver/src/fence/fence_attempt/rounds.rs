@@ -3,7 +3,7 @@
 //! Usually the first round ends the attempt. But the wait for a watchdog can take minutes, so the rounds repeat until then.
 //! And in these cases a round switches nothing, and only looks for a method whose devices report "off":
 //!
-//! * The victim still has time to return.
+//! * The victim still has time to return, or gets more because this round has found its device back after an outage.
 //! * The methods have failed once, and the victim writes its heartbeat while its watchdog runs. It may be riding out the
 //!   reboot of a switch, after which its BMC can be back before its corosync is.
 //! * The attempt has waited until that watchdog is about to end it.
@@ -54,6 +54,7 @@ impl FenceAttempt {
         let FenceWork { only_ask, checks, .. } = &self.work;
         *only_ask
             || checks.only_reads
+            || self.round.has_seen_outage_end
             || self.rounds.is_reset_near
             || self.rounds.awaits_watchdog && checks.still_writes
     }

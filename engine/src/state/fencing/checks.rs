@@ -21,6 +21,9 @@ pub struct FenceChecks {
     pub only_reads: bool,
     /// The victim may still be writing its heartbeat, and nobody has asked for its fencing. This changes during an attempt.
     pub still_writes: bool,
+    /// The victim's devices have been out of reach, and it gets more time when one reports "on". This changes during an
+    /// attempt.
+    pub is_behind_outage: bool,
     /// The indexes of the methods that have never reported "on". They may be miswired, so finding the victim already
     /// off proves nothing.
     pub unverified: BTreeSet<usize>,
@@ -71,6 +74,7 @@ impl State {
             still_writes: context.witness_objects(membership, id)
                 && !fencing.is_asked_for(id)
                 && !fencing.is_awaited_by_lock_manager(id),
+            is_behind_outage: fencing.is_behind_outage(context, membership, id),
             unverified: methods
                 .iter()
                 .enumerate()

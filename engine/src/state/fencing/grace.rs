@@ -8,17 +8,19 @@
 //! | was still absent when the others regained quorum | `quorum_grace` from then |
 //! | has VMs, and still writes its heartbeat | `quorum_grace` from its loss |
 //! | has VMs, and is silent | `silent_grace` from its loss |
+//! | is one of two, still writes, and its fence device answers again after an outage | `quorum_grace` from then |
 //!
 //! The attempt to fence it begins on time nevertheless, and only reads its devices until the grace period ends. So a host
 //! that is off fails over at once, and the wait for a watchdog runs at the same time.
 
+use super::checks::silent_within;
 use super::{Context, Fencing, Membership};
 use crate::reason::FenceWait;
 use crate::state::State;
 use crate::state::membership::record::{NodeRecord, NodeState};
 use belay_config::Cluster;
 use belay_proto::witness::Pulse;
-use belay_proto::{NodeId, ReplayRule, Span, Timestamp};
+use belay_proto::{FeatureGate, NodeId, ReplayRule, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The members have read the heartbeat of a dead host this long after its loss.
@@ -30,12 +32,15 @@ pub struct Grace {
     lost: Timestamp,
     /// This follows the heartbeat until it has passed, and then stays, because a device may have been switched since.
     until: Timestamp,
+    /// When the period began anew, because a fence device had just come back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    renewed: Option<Timestamp>,
 }
 
 impl Grace {
     /// When the grace period ends if the host keeps writing its heartbeat.
     fn longest(self, config: &Cluster) -> Timestamp {
-        self.end_from(config, self.lost + config.fence_daemon.quorum_grace)
+        self.end_from(config, self.renewed.unwrap_or(self.lost) + config.fence_daemon.quorum_grace)
     }
 
     /// The first possible end that is not before `earliest`.
@@ -74,6 +79,22 @@ impl Fencing {
         let longest = self.grace_for_vms(membership.get(node)?, node).zip(context.cluster());
         let longest = longest.map(|(grace, config)| grace.longest(config)).filter(|until| *until > context.time);
         longest.max(self.grace_until(context, membership, node))
+    }
+
+    /// Whether one of two hosts seems to be waiting out the failure of a switch: it writes its heartbeat, and none of its
+    /// devices has reported "on", although they have had time for that.
+    ///
+    /// The ports of a switch return one by one, and each host is quorate by itself. So the first host to reach the other's
+    /// device would power a working host off, seconds before they meet again.
+    pub(super) fn is_behind_outage(&self, context: &Context, membership: &Membership, node: NodeId) -> bool {
+        let grace = membership.get(node).and_then(|record| self.grace_for_vms(record, node));
+        let is_late = |(grace, config): (Grace, &Cluster)| grace.lost + silent_within(config) <= context.time;
+        context.two_node()
+            && context.has(FeatureGate::WorkingHostsAreSpared)
+            && grace.zip(context.cluster()).is_some_and(is_late)
+            && self.victim(node).is_some_and(|victim| !victim.was_on)
+            && context.witness_objects(membership, node)
+            && !self.is_asked_for(node)
     }
 
     /// A lock manager blocks the file systems of all hosts until the lost one is fenced, so it cannot wait.
@@ -117,8 +138,22 @@ impl State {
             && has_vms
             && !is_being_fenced
         {
-            let grace = Grace { lost: context.time, until: context.time };
+            let grace = Grace { lost: context.time, until: context.time, renewed: None };
             membership.set_grace(node, follow_heartbeat(grace, context, membership, node));
+        }
+    }
+
+    /// A device of a victim has reported "on" during this attempt. That may be the end of an outage.
+    pub(in crate::state) fn renew_grace(&mut self, node: NodeId, attempt: u32) {
+        let Self { context, membership, fencing, .. } = self;
+        if let Some(victim) = fencing.victim(node).filter(|victim| attempt >= victim.first_attempt)
+            && fencing.is_behind_outage(context, membership, node)
+            && let Some(grace) = membership.get(node).and_then(|record| record.grace)
+        {
+            // The survivor may find its device a moment later, and its period would then end one interval later.
+            let head_start = victim.attempt.as_ref().and_then(|attempt| attempt.head_start).unwrap_or_default();
+            let renewed = Grace { renewed: Some(context.time + head_start + head_start), ..grace };
+            membership.set_grace(node, follow_heartbeat(renewed, context, membership, node));
         }
     }
 
@@ -147,5 +182,5 @@ fn follow_heartbeat(grace: Grace, context: &Context, membership: &Membership, no
 }
 
 belay_proto::since! {
-    struct Grace { V0_5: lost, until; }
+    struct Grace { V0_5: lost, until; V0_6: renewed; }
 }

@@ -4,7 +4,7 @@
 //! Recovery therefore takes these steps:
 //!
 //! 1. If anything is waiting for the lost host, the host becomes a [`Victim`] (`lost_hosts.rs`). It is given time to
-//!    return (`grace.rs`), which cancels the fencing.
+//!    return (`grace.rs`), which cancels the fencing. A host that has left on purpose is spared (`excused.rs`).
 //! 2. One member makes an attempt: it tries the victim's fence methods in order, and also waits for the victim's
 //!    watchdog if that is armed (`watchdog.rs`, `revocation.rs`). If the attempt fails or the member leaves, another
 //!    attempt follows, with the members taking turns (`plan/fencing.rs`). There is no limit on attempts, and other
@@ -28,6 +28,7 @@ mod acknowledgement;
 pub(crate) mod awaited;
 pub(crate) mod blocklist;
 pub(crate) mod checks;
+mod excused;
 pub(crate) mod faults;
 pub mod grace;
 pub mod hand_over;
@@ -151,11 +152,12 @@ impl Fencing {
     ///
     /// With `clean_start`, this includes hosts that have never joined, which are then assumed to be off. Without it,
     /// such hosts are left alone, because they may be about to join.
-    pub(crate) fn not_accounted_for(&self, Overview { context, membership, .. }: Overview<'_>) -> Vec<NodeId> {
+    pub(crate) fn not_accounted_for(&self, overview: Overview<'_>) -> Vec<NodeId> {
+        let Overview { context, membership, .. } = overview;
         let clean_start = context.cluster().is_some_and(|config| config.fence_daemon.clean_start);
         let absent = |id, node_state: &NodeState| match node_state {
             NodeState::Unknown => clean_start && NoSignOfLife::of(context, membership, id, Claim::Off).is_some(),
-            NodeState::Lost { .. } => true,
+            NodeState::Lost { .. } => !self.is_excused(overview, id),
             _ => false,
         };
         let nodes =
@@ -231,11 +233,10 @@ impl Fencing {
         }
     }
 
-    /// Cancels the fencing of a victim that has returned. Returns whether an attempt had already begun, in which case a
-    /// fence agent may have acted.
-    pub(super) fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId, was_away: bool) -> bool {
+    /// Cancels the fencing of a victim. Returns whether an attempt had already begun, in which case a fence agent may
+    /// have acted.
+    fn cancel(&mut self, context: &mut Context, node: NodeId, cause: EventId, why: &str) -> bool {
         let Some(victim) = self.victims.remove(&node) else { return false };
-        let why = if was_away { "it is back" } else { "it stays a member after the failed attempt" };
         let text = format!("fencing of {} is averted: {why}", context.node_name(node));
         context.note(node_event(EventName::FencingAverted, node, text), Some(cause));
         self.attempts(node) >= victim.first_attempt

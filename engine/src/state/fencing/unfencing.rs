@@ -18,14 +18,19 @@ impl State {
         true
     }
 
-    /// Cancels the fencing of a host that has returned without a reboot. If an attempt had begun, it may have cut the
-    /// host off from its storage.
+    /// Cancels the fencing of a host that has returned without a reboot.
     pub(in crate::state) fn avert_fencing(&mut self, node: NodeId, event: EventId) {
         super::wrong_devices::note_not_hit(&mut self.fencing, &self.membership, node);
         // After a failed attempt to fence a member for a fault, the member counts as lost until its next entry. It was
         // never away, so the event should not say that it is back.
         let has_stayed = self.membership.get(node).is_some_and(|it| it.spared_until > Some(self.context.time));
-        if self.fencing.cancel(&mut self.context, node, event, !has_stayed) {
+        let why = if has_stayed { "it stays a member after the failed attempt" } else { "it is back" };
+        self.cancel_fencing(node, event, why);
+    }
+
+    /// If an attempt had begun, it may have cut the host off from its storage.
+    pub(super) fn cancel_fencing(&mut self, node: NodeId, cause: EventId, why: &str) {
+        if self.fencing.cancel(&mut self.context, node, cause, why) {
             self.membership.doubt_storage(&mut self.context, node);
             self.membership.delay_unfencing(&self.context, node);
         }

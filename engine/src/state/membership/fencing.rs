@@ -63,6 +63,13 @@ impl Membership {
         }
     }
 
+    /// The heartbeat of a host that has left on purpose has stopped. That may be a short stall of the storage.
+    pub(in crate::state) fn restart_daemon_grace(&mut self, context: &Context, node: NodeId) {
+        if let Some(record) = self.nodes.get_mut(&node).filter(|record| record.is_absent_on_purpose(context)) {
+            record.announced = Some(context.time);
+        }
+    }
+
     /// Tells a host to restart its hypervisor.
     pub(in crate::state) fn restart_hypervisor(&mut self, context: &Context, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {

@@ -38,7 +38,8 @@ pub struct NodeRecord {
     /// When it entered that state.
     pub since: Timestamp,
     /// When its daemon announced that it or corosync is stopping while the VMs keep running. The host then gets
-    /// `daemon_grace` to return, even if it leaves the ring because corosync is restarted.
+    /// `daemon_grace` to return, even if it leaves the ring because corosync is restarted. If it goes on writing its
+    /// heartbeat, this moves to the moment at which that stops.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<Timestamp>,
     /// It was absent when the others regained quorum, and is not powered off before this time. Granted once per

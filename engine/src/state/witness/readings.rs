@@ -131,7 +131,11 @@ impl State {
             if pulse == Pulse::Writes {
                 membership.withdraw_nfs_restart(host);
             }
-            if context.witnesses.recorded.insert(host, pulse) != Some(pulse) {
+            let before = context.witnesses.recorded.insert(host, pulse);
+            if before == Some(Pulse::Writes) && pulse != Pulse::Writes {
+                membership.restart_daemon_grace(context, host);
+            }
+            if before != Some(pulse) {
                 let name = match pulse {
                     Pulse::Writes => EventName::HostStillWrites,
                     Pulse::Silent => EventName::HostIsSilent,

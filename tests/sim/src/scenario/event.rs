@@ -50,6 +50,10 @@ pub enum Event {
     },
     /// `systemctl restart corosync`.
     RestartCorosync(NodeId),
+    /// `systemctl stop corosync`.
+    StopCorosync(NodeId),
+    /// `systemctl start corosync`.
+    StartCorosync(NodeId),
     /// `systemctl poweroff`, or `systemctl reboot`.
     ShutDown {
         /// Which host.
@@ -227,7 +231,7 @@ const AILMENTS: [(&str, Option<GuestFault>); 5] = [
 ];
 
 const HELP: &str = "what can happen: power off|on HOST…|all, shut down HOST, reboot HOST [within SPAN], freeze|thaw HOST, freeze|thaw|kill|start|stop daemon on HOST, \
-                    kill agent on HOST, restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|fail|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again [after SPAN], events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
+                    kill agent on HOST, stop|start|restart corosync on HOST, silence|hang|restore libvirt on HOST, hang|fail|restore storage on HOST, split HOST… | HOST…, mend, sides hear themselves, swap devices of HOST and HOST, reports come again [after SPAN], events are lost|arrive, kill vm VM, VM powers off|reboots|falls asleep|wakes up|panics [and reboots], \
                     virsh start|destroy VM [as NAME] on HOST, virsh migrate VM to HOST [slowly [without live]]|out of the cluster, kill virsh, virsh suspend|resume VM, disk of VM fails|hangs|works, VM loses its iso, let …, fill|hang|free disk on HOST, damage store on HOST, clock of HOST \
                     jumps SPAN, configure, upgrade HOST…|all, break RESOURCE, add|remove RESOURCE on HOST, kill|stop|start resource agent on HOST; or begin the line with expect or ask";
 
@@ -344,6 +348,8 @@ pub(crate) fn read(words: &mut Words<'_>, names: Names<'_>) -> Result<Event, Lin
         ("take over", Event::TakeOver),
         ("stop daemon", |host| Event::StopDaemon { host, how: Departure::Keep }),
         ("restart corosync", Event::RestartCorosync),
+        ("stop corosync", Event::StopCorosync),
+        ("start corosync", Event::StartCorosync),
         ("kill agent", Event::KillAgent),
         ("silence libvirt", Event::SilenceLibvirt),
         ("restore libvirt", Event::RestoreLibvirt),

@@ -289,6 +289,8 @@ impl<'a> Player<'a> {
             }
             Event::ShutDown { host, boots_after } => sim.shut_down(*host, *boots_after),
             Event::RestartCorosync(host) => sim.restart_corosync(*host),
+            Event::StopCorosync(host) => sim.stop_corosync(*host),
+            Event::StartCorosync(host) => sim.start_corosync(*host),
             Event::KillAgent(host) => sim.agent_dies(*host),
             Event::SilenceLibvirt(host) => sim.silence_libvirt(*host, LONG),
             Event::StopLibvirt(host) => sim.stop_libvirt(*host, LONG),

@@ -548,6 +548,19 @@ impl Sim {
         }
     }
 
+    /// Stops corosync cleanly, until it is started or the host boots.
+    pub(crate) fn stop_corosync(&mut self, host: NodeId) {
+        let Some(h) = self.hosts.get_mut(&host) else { return };
+        h.corosync_stopped_in = Some(h.boots);
+        self.restart_corosync(host);
+    }
+
+    pub(crate) fn start_corosync(&mut self, host: NodeId) {
+        if let Some(boot) = self.hosts.get_mut(&host).and_then(|h| h.corosync_stopped_in.take()) {
+            self.corosync_up(host, boot);
+        }
+    }
+
     /// Corosync stops now, if it was told to.
     pub(crate) fn corosync_stops(&mut self, host: NodeId) {
         if self.hosts.get_mut(&host).is_some_and(|h| std::mem::take(&mut h.corosync_stops)) {
@@ -556,7 +569,8 @@ impl Sim {
     }
 
     pub(crate) fn corosync_up(&mut self, host: NodeId, boot: u32) {
-        let Some(h) = self.hosts.get_mut(&host).filter(|h| h.powered && h.boots == boot) else { return };
+        let may_start = |h: &&mut Host| h.powered && h.boots == boot && h.corosync_stopped_in != Some(boot);
+        let Some(h) = self.hosts.get_mut(&host).filter(may_start) else { return };
         h.corosync = true;
         self.connectivity_changed();
         self.daemon_after(host, 100, DaemonEvent::Attach);

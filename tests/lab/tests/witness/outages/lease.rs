@@ -9,6 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const OUTLASTS_WATCHDOG: Duration = Duration::from_secs(20);
+const OUTLASTS_DAEMON_GRACE: Duration = Duration::from_secs(50);
 
 fn reads_witness(host: &Host) -> Result<()> {
     is_armed(host, "10s")?;
@@ -33,6 +34,11 @@ pub(super) fn switch_is_away(cluster: &Cluster) -> Result<()> {
     hosts.iter().try_for_each(Host::cut_link)?;
     keeps_its_lease(cluster, &hosts[0])?;
     hosts.iter().try_for_each(Host::heal_link)?;
+    before.go_on(cluster)?;
+    hosts[1].must("systemctl stop corosync")?;
+    shows(&hosts[0], "belay status", "without supervision")?;
+    sleep(OUTLASTS_DAEMON_GRACE);
+    hosts[1].must("systemctl start corosync")?;
     before.go_on(cluster)
 }
 
