@@ -4,6 +4,7 @@
 //! back to it as events. Start reading at the main loop in `shell`, which connects the other modules:
 //!
 //! * `ring`: totally ordered broadcast, membership and quorum, normally from corosync.
+//! * `stalls`: takes this host out of a ring that a broken path keeps from forming.
 //! * `store`: this host's copy of the replicated log, in SQLite.
 //! * `executor`: starts, stops and migrates services, and runs fence agents.
 //! * `control`: the Varlink server that the commands talk to.
@@ -24,6 +25,7 @@ mod redundancy;
 pub mod ring;
 pub mod settings;
 pub mod shell;
+mod stalls;
 pub mod store;
 mod watchdog;
 

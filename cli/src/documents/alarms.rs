@@ -75,7 +75,7 @@ fn some_code_raises_each_alarm() {
     let raises = |file: &belay_tidy::File| {
         file.is(".rs")
             && !file.is_test()
-            && ["engine/src/", "cli/src/belay/notify/"].iter().any(|f| file.path.starts_with(f))
+            && ["engine/src/", "daemon/src/stalls/", "cli/src/belay/notify/"].iter().any(|f| file.path.starts_with(f))
     };
     let files: Vec<_> = belay_tidy::files().into_iter().filter(raises).collect();
     let lines = files.iter().flat_map(|file| belay_tidy::code(file)).map(|(_, line)| line);

@@ -45,11 +45,13 @@ use crate::redundancy::Redundancy;
 use crate::ring::RingEvent;
 use crate::ring::corosync::{self, TokenMeter};
 use crate::settings::{RingKind, Settings};
+use crate::stalls::Stalls;
 use crate::store::{self, Health, StoreHandle};
 use crate::watchdog::Watchdog;
 use after_fencing::{AfterFencing, Programs};
 use anyhow::{Result, bail};
 use belay_engine::node::{Event, Node};
+use belay_proto::control::Status;
 use belay_proto::entry::EntryPayload;
 use belay_proto::ring::RingMessage;
 use belay_proto::witness::service as witness;
@@ -182,6 +184,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         watchdog,
         witness: crate::executor::witness::connect(settings.socket.with_file_name(witness::SOCKET), persisted.clone()),
         sensors,
+        stalls: Stalls::start(node.identity().node, token.as_ref().map(TokenMeter::watch)),
         delays: DelayMeter::start(token, std::time::Instant::now()),
         redundancy,
         node: if host.lost_state { node.having_lost_its_state() } else { node },
@@ -323,6 +326,7 @@ impl Shell {
         self.poll_config();
         self.poll_corosync_files();
         self.retry_definitions();
+        self.inform_stalls();
         let now = std::time::Instant::now();
         if let Some(delays) = self.delays.take_report(now) {
             self.step(Event::Report(EntryPayload::Delays(delays)));
@@ -330,6 +334,26 @@ impl Shell {
         if self.redundancy.as_mut().is_some_and(|redundancy| redundancy.need_check(now)) {
             self.request_host_checks();
         }
+    }
+
+    fn inform_stalls(&self) {
+        let state = self.node.state();
+        if let Some(config) = state.config() {
+            self.stalls.configure(config);
+        }
+        let may_step_aside = self.is_service_of_a_host() && state.disarmed().is_none() && self.leaving.is_none();
+        let settles_within = self.ring.settles_within();
+        self.stalls.update(|known| (known.may_step_aside, known.settles_within) = (may_step_aside, settles_within));
+    }
+
+    /// The node's status. A stall of the ring comes first, because it makes the rest stale.
+    fn status(&self) -> Status {
+        let mut status = self.node.status(now());
+        if let Some(alarm) = self.stalls.alarm() {
+            status.alarms.insert(0, alarm.text.clone());
+            status.alarm_details.insert(0, alarm);
+        }
+        status
     }
 
     /// Asks all hosts to run their checks, as `belay doctor` does.
@@ -357,6 +381,7 @@ impl Shell {
         match event {
             RingEvent::View { ring, members, hosts } => {
                 self.sensors.set_members(members.iter().copied());
+                self.stalls.update(|known| known.ring = hosts.iter().copied().collect());
                 self.step(Event::RingView { ring, members, hosts });
             }
             RingEvent::Message { from, bytes } => match RingMessage::decode(&bytes) {
@@ -368,11 +393,13 @@ impl Shell {
                 if !quorate {
                     self.may_act.set_quorate(false);
                 }
+                self.stalls.update(|known| known.quorate = quorate);
                 self.step(Event::RingQuorum { ring, quorate });
             }
             RingEvent::ShutdownRequested => self.step(Event::RingStops),
             RingEvent::Down { reason } => {
                 self.may_act.set_quorate(false);
+                self.stalls.update(|known| (known.ring, known.quorate) = Default::default());
                 self.step(Event::RingDown { reason });
             }
         }
@@ -385,7 +412,7 @@ impl Shell {
         match query {
             ControlQuery::Status(answer) => {
                 // Here and below, sending fails if the client has disconnected, which is harmless.
-                let _ = answer.send(self.node.status(now()));
+                let _ = answer.send(self.status());
             }
             ControlQuery::Snapshot(answer) => {
                 let _ = answer.send(self.node.state().snapshot_for_simulation());

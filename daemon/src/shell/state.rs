@@ -15,6 +15,7 @@ use crate::health::Sensors;
 use crate::redundancy::Redundancy;
 use crate::ring::Ring;
 use crate::settings::Settings;
+use crate::stalls::Stalls;
 use crate::store::StoreHandle;
 use crate::watchdog::Watchdog;
 use belay_engine::node::{Event, Node, PersistRecord};
@@ -52,6 +53,7 @@ pub(super) struct Shell {
     pub(super) witness: mpsc::UnboundedSender<witness::Order>,
     pub(super) sensors: Sensors,
     pub(super) delays: DelayMeter,
+    pub(super) stalls: Stalls,
     pub(super) redundancy: Option<Redundancy>,
     /// Executors check this right before they start, migrate or fence.
     pub(super) may_act: Arc<MayAct>,

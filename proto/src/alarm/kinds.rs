@@ -56,6 +56,10 @@ Urgent {
          Start the missing hosts, or repair the network between them. This name appears only in \
          [notifications](guide/monitoring.md#notifications). `belay status` reports the loss of quorum in its first line, and in the JSON \
          field `quorate`."
+    RingStalls "ring-stalls" "A path between two hosts is broken or loses packets" ["HOST: belay status"]
+        "Corosync forms no lasting ring unless all of its hosts reach each other, and meanwhile Belay cannot recover VMs. So one end \
+         of the path [steps aside](how-to/networks.md#one-broken-path): it stops its corosync, and tries to return from time to time. \
+         Check the firewalls, cables and switch ports of the hosts that the alarm names. Only the two ends of the path show it."
     RingSilent "ring-silent" "Corosync is not delivering messages" ["belay doctor"]
         "Corosync has delivered nothing to this host for more than 5 s. Until it works again, Belay cannot recover VMs, and [the \
          status is stale](reference/status.md#stale-status-and-a-stalled-cluster). Run `belay doctor` on each host. One possible cause is a \

@@ -53,7 +53,7 @@ const NAMES: &str = "
     lock-manager-failed
     lock-manager-problem many-vms-unprotected migration-broken migration-waits no-fence-method no-quorum patch-paused
     program-unmanaged qemu-hangs
-    removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent second-host-awaited
+    removed-host-runs renewal-failed resource-agent-silent resource-unmanaged ring-silent ring-stalls second-host-awaited
     service-down service-flawed service-has-copy service-keeps-failing service-not-stopped service-partial service-state-lost
     service-unprotected services-locked snapshots-refused state-is-outdated state-lost status-program-fails stopped-vm-runs storage-hangs
     storage-needs-host store-not-writable store-too-new tap-loose too-few-daemons unit-inactive vm-breaks-rule vm-down vm-files-on-one-host

@@ -12,6 +12,7 @@
 mod arrivals;
 mod connection;
 mod device;
+mod paths;
 mod pongs;
 mod stats;
 mod view_tracker;
@@ -21,6 +22,7 @@ use super::thread::{Ending, LEAVE_WITHIN, Ring, RingWorker};
 use belay_proto::NodeId;
 use connection::{Connection, Sent};
 use device::Device;
+pub(crate) use paths::{PathState, Sight, Watch};
 pub use stats::{Broken, Links, TokenMeter, broken_redundancy, links};
 use std::io;
 use std::os::fd::AsFd;

@@ -26,14 +26,14 @@ const LOST_PINGS_MIN: u64 = 3;
 static SAMPLES: Mutex<BTreeMap<(NodeId, u8), (Sample, Duration)>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy)]
-struct Sample {
-    at: Instant,
-    pings: u64,
-    pongs: u64,
+pub(super) struct Sample {
+    pub(super) at: Instant,
+    pub(super) pings: u64,
+    pub(super) pongs: u64,
 }
 
 impl Sample {
-    fn read(stats: &cmap::Handle, node: NodeId, link: u8) -> Option<Self> {
+    pub(super) fn read(stats: &cmap::Handle, node: NodeId, link: u8) -> Option<Self> {
         let count = |name| match cmap::get(stats, &format!("stats.knet.node{node}.link{link}.{name}_packets")) {
             Ok(cmap::Data::UInt64(count)) => Some(count),
             _ => None,

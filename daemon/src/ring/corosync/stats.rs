@@ -2,9 +2,11 @@
 //! votes.
 
 use super::connection::{open_map, read_millis};
-use super::pongs;
+use super::paths::{PathLog, Sight, Watch};
+use super::pongs::{self, Sample};
 use belay_config::corosync::DEVICE_MODEL;
 use belay_proto::NodeId;
+use belay_system::lock;
 use rust_corosync::cmap;
 use rust_corosync::votequorum::{self, NodeInfoFlags};
 use std::collections::BTreeSet;
@@ -15,6 +17,7 @@ use std::time::{Duration, Instant};
 #[derive(Default)]
 pub struct TokenMeter {
     session: Option<Session>,
+    watch: Watch,
 }
 
 struct Session {
@@ -28,6 +31,7 @@ struct Session {
     quiet: Duration,
     timeouts: TokenTimeouts,
     timeouts_read_at: Instant,
+    paths: PathLog,
 }
 
 /// How often the meter rereads the timeouts while no token is late.
@@ -47,6 +51,21 @@ impl TokenMeter {
     ///
     /// The result is a lower bound, because the counter is only sampled, and is zero while corosync does not answer.
     pub fn late(&mut self) -> Duration {
+        lock(&self.watch).asked = Some(Instant::now());
+        let late = self.read_token();
+        let wants_paths = lock(&self.watch).wants_paths;
+        let sight = self.session.as_mut().map(|session| session.sight(wants_paths));
+        let mut watched = lock(&self.watch);
+        (watched.sight, watched.asked) = (sight, None);
+        late
+    }
+
+    /// Where each call of [`Self::late`] leaves what it has seen.
+    pub(crate) fn watch(&self) -> Watch {
+        Watch::clone(&self.watch)
+    }
+
+    fn read_token(&mut self) -> Duration {
         let now = Instant::now();
         if self.session.is_none() {
             self.session = Session::new(now).ok();
@@ -83,7 +102,21 @@ impl Session {
         let stats = open_map(|| cmap::Map::Stats)?;
         let settings = open_map(|| cmap::Map::Icmap)?;
         let timeouts = TokenTimeouts::read(&settings)?;
-        Ok(Self { stats, settings, tokens: 0, changed: now, quiet: Duration::ZERO, timeouts, timeouts_read_at: now })
+        let (quiet, paths) = (Duration::ZERO, PathLog::default());
+        Ok(Self { stats, settings, tokens: 0, changed: now, quiet, timeouts, timeouts_read_at: now, paths })
+    }
+
+    fn sight(&mut self, wants_paths: bool) -> Sight {
+        if !wants_paths {
+            self.paths = PathLog::default();
+        } else if self.paths.is_due(Instant::now(), self.timeouts.lost) {
+            let (me, links) = (own_node(&self.settings), link_numbers(&self.settings));
+            for node in nodes(&self.settings).filter(|node| Some(*node) != me) {
+                let samples = links.iter().filter_map(|link| Some((*link, Sample::read(&self.stats, node, *link)?)));
+                samples.for_each(|(link, sample)| self.paths.add(node, link, sample));
+            }
+        }
+        Sight { token_seen: self.changed, token: self.timeouts.lost, paths: self.paths.paths() }
     }
 
     /// Returns how late the token that has just arrived was. Returns zero after a reload, when it is unknown which
@@ -130,6 +163,11 @@ fn nodes(settings: &cmap::Handle) -> impl Iterator<Item = NodeId> {
     })
 }
 
+fn own_node(settings: &cmap::Handle) -> Option<NodeId> {
+    let Ok(cmap::Data::UInt32(own)) = cmap::get(settings, "runtime.votequorum.this_node_id") else { return None };
+    Some(NodeId(own))
+}
+
 fn links_among(stats: &cmap::Handle, node: NodeId, numbers: &[u8]) -> Links {
     let link = |number: &u8| match cmap::get(stats, &format!("stats.knet.node{node}.link{number}.connected")) {
         Ok(cmap::Data::UInt8(connected)) => Some((*number, connected != 0)),
@@ -169,7 +207,7 @@ pub fn broken_redundancy() -> Option<Broken> {
 
 /// Whether this host has the vote of its quorum device.
 fn quorum_device_votes(settings: &cmap::Handle) -> Option<bool> {
-    let Ok(cmap::Data::UInt32(own)) = cmap::get(settings, "runtime.votequorum.this_node_id") else { return None };
+    let NodeId(own) = own_node(settings)?;
     let service = super::device::connect().ok()?;
     let votes = NodeInfoFlags::VOTEQUORUM_INFO_QDEVICE_ALIVE | NodeInfoFlags::VOTEQUORUM_INFO_QDEVICE_CAST_VOTE;
     votequorum::get_info(&service, own.into()).ok().map(|info| info.flags.contains(votes))

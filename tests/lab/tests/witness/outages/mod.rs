@@ -3,6 +3,7 @@
 mod cable;
 mod lease;
 mod outdated;
+mod path;
 mod reset;
 mod rooms;
 mod switch;
@@ -49,9 +50,13 @@ pub(crate) fn tests() -> Vec<Trial> {
         .scene("a BMC that answers late ends the wait", reset::late_bmc);
     let lease = suite("outage_with_lease", || boot("debug", 3, 10))
         .step("the hosts arm their watchdogs with the witness", lease::set_up)
-        .scene("the switch is away, and no host is reset", lease::switch_is_away)
+        .scene("the switch is away, or corosync is stopped, and no host is reset", lease::switch_is_away)
         .scene("a host that stays cut off is revoked and reset before its guest starts elsewhere", lease::is_revoked)
         .scene("a host dies with its BMC, and then another one", lease::two_die);
+    let path = suite("outage_of_path", || boot("debug", 3, 10))
+        .step("Belay writes corosync.conf", path::set_up)
+        .scene("a broken path, and a host that loses packets, cost no guest if they pass", path::passes)
+        .scene("a path that stays broken costs one host", path::lasts);
     let rooms = suite("outage_of_room", rooms::boot)
         .step("the commands of the page about two rooms work", rooms::page)
         .scene("a room goes dark, and the witness stalls", rooms::goes_dark);
@@ -64,6 +69,7 @@ pub(crate) fn tests() -> Vec<Trial> {
         cable,
         reset,
         lease,
+        path,
         rooms,
         upgraded,
     ];
