@@ -3,8 +3,8 @@
 use super::round::Dice;
 use super::site::{Setup, Site};
 use anyhow::Result;
-use belay_lab::Host;
 use belay_lab::bmc::BmcFault;
+use belay_lab::{Host, disk};
 use std::time::{Duration, Instant};
 
 /// The times at which Belay changes its mind about a host that has gone: corosync's timeout, `silent_grace` after it,
@@ -16,6 +16,8 @@ const NEAR_MS: u64 = 2000;
 /// Each is well below its timeout, because a busy machine delays a host's return.
 const HARMLESS_SILENCE: Duration = Duration::from_secs(5);
 const HARMLESS_OUTAGE: Duration = Duration::from_secs(40);
+/// A host that has stepped aside needs its first try to return, because the second may come too late.
+const HARMLESS_STALL: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -27,6 +29,10 @@ pub(super) enum Fault {
     /// The same, and the BMC takes seconds for each request.
     CableAndSlowBmc(Duration),
     CableAndStorage(Duration),
+    /// The host gets no packets from one other host.
+    BrokenPath(Duration),
+    /// It loses a third of corosync's packets.
+    LostPackets(Duration),
     Storage(Duration),
     CephStalls(Duration),
     /// The system disk.
@@ -40,8 +46,8 @@ pub(super) enum Fault {
 }
 
 use Fault::{
-    Blackout, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, FullDisk, KillAgent, KillCorosync,
-    KillDaemon, KillLibvirt, KillQemu, PowerCut, RestartUnit, Storage,
+    Blackout, BrokenPath, Cable, CableAndSlowBmc, CableAndStorage, CephStalls, Freeze, FullDisk, KillAgent,
+    KillCorosync, KillDaemon, KillLibvirt, KillQemu, LostPackets, PowerCut, RestartUnit, Storage,
 };
 
 impl Fault {
@@ -53,7 +59,9 @@ impl Fault {
         let restarts = ["belayd", "corosync", "libvirtd"].map(RestartUnit);
         // The hosts on Ceph have no second way to be fenced.
         let special = if setup == Setup::Ceph { CephStalls(time) } else { Blackout };
-        dice.one_of(&[&outages[..], &programs, &restarts, &[special, FullDisk(time)]].concat())
+        // To a pair, a broken path is a pulled cable.
+        let partial = if setup == Setup::Pair { &[][..] } else { &[BrokenPath(time), LostPackets(time)] };
+        dice.one_of(&[&outages[..], &programs, &restarts, &[special, FullDisk(time)], partial].concat())
     }
 
     /// How long it lasts.
@@ -64,6 +72,8 @@ impl Fault {
             | Cable(time)
             | CableAndSlowBmc(time)
             | CableAndStorage(time)
+            | BrokenPath(time)
+            | LostPackets(time)
             | Storage(time)
             | CephStalls(time)
             | FullDisk(time) => time,
@@ -78,10 +88,16 @@ impl Fault {
         match self {
             PowerCut(_) | Blackout => true,
             Freeze(_) | CableAndStorage(_) => lasted > HARMLESS_SILENCE,
+            BrokenPath(_) | LostPackets(_) => lasted > HARMLESS_STALL,
             Cable(_) | CableAndSlowBmc(_) | Storage(_) => lasted > HARMLESS_OUTAGE,
             CephStalls(_) | FullDisk(_) | KillCorosync | KillDaemon | KillAgent | KillLibvirt | KillQemu
             | RestartUnit(_) => false,
         }
+    }
+
+    /// The hosts that may drop out of the ring: either end of a broken path.
+    pub(super) fn ends(self, victim: usize) -> Vec<usize> {
+        if matches!(self, BrokenPath(_)) { vec![victim, far_end(victim)] } else { vec![victim] }
     }
 
     pub(super) fn ends_daemon(self) -> bool {
@@ -123,6 +139,23 @@ impl Fault {
         if matches!(self, CableAndSlowBmc(_)) {
             site.cluster.lab.set_habit(host, is_out.then_some(BmcFault::Slow(Duration::from_secs(3))));
         }
+        let dropped = match self {
+            BrokenPath(_) => Some(format!("--source {}", disk::address(far_end(host.number)))),
+            LostPackets(_) => {
+                Some("--protocol udp --dport 5405 --match statistic --mode random --probability 0.35".into())
+            }
+            _ => None,
+        };
+        if let Some(packets) = dropped {
+            site.cable_was_out.set(Some(Instant::now()));
+            // This too fails for a host that is off, or has booted.
+            drop(
+                host.run(&format!(
+                    "iptables --{} INPUT {packets} --jump DROP",
+                    if is_out { "append" } else { "delete" }
+                )),
+            );
+        }
         match (self, &site.ceph) {
             (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) if is_out => host.cut_link(),
             (Cable(_) | CableAndSlowBmc(_) | CableAndStorage(_), _) => {
@@ -134,4 +167,9 @@ impl Fault {
             _ => Ok(()),
         }
     }
+}
+
+/// The other end of a broken path, which is never the host that is spared.
+fn far_end(victim: usize) -> usize {
+    victim % 2 + 1
 }

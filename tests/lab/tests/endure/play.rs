@@ -147,21 +147,22 @@ fn excuses(site: &Site, round: &Round, began: Instant, lasted: Duration) -> Excu
     }
     let Overlap::Fault(fault, victim) = round.overlap else { return excused };
     if fault.may_cost_host(lasted) {
-        excused.lost_hosts.insert(victim);
+        excused.lost_hosts.extend(fault.ends(victim));
         // Of two hosts that are cut off from each other, either may win the tie.
         if site.setup == Setup::Pair && matches!(fault, Fault::Cable(_) | Fault::CableAndSlowBmc(_)) {
             excused.lost_hosts.extend([0, 1]);
         }
     }
     // A lost host without VMs is fenced at once, so that its services recover.
-    if matches!(fault, Fault::Freeze(_) | Fault::Cable(_) | Fault::CableAndSlowBmc(_) | Fault::CableAndStorage(_)) {
-        excused.rebooted_hosts.insert(victim);
+    let is_cable = matches!(fault, Fault::Cable(_) | Fault::CableAndSlowBmc(_) | Fault::CableAndStorage(_));
+    if is_cable || matches!(fault, Fault::Freeze(_) | Fault::BrokenPath(_) | Fault::LostPackets(_)) {
+        excused.rebooted_hosts.extend(fault.ends(victim));
     }
     if excused.lost_hosts.contains(&round.target) && round.operation == Operation::VirshMigrate {
         excused.unreported_arrival = Some(vm.clone());
     }
     if fault.ends_daemon() {
-        excused.daemons.insert(victim);
+        excused.daemons.extend(fault.ends(victim));
     }
     if fault == Fault::KillQemu {
         excused.guests.insert(vm);
